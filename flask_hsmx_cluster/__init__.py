@@ -53,9 +53,11 @@ __all__ = [
     "settings_saved",
 ]
 
-_HOME = {"HSMXCluster": ".extension", "RoleChange": ".hooks"} | dict.fromkeys(
-    ("failover_requested", "joined", "left", "settings_saved"), ".signals"
-) | dict.fromkeys(("Local", "Shared"), ".replication.rules")
+_HOME = (
+    {"HSMXCluster": ".extension", "RoleChange": ".hooks"}
+    | dict.fromkeys(("failover_requested", "joined", "left", "settings_saved"), ".signals")
+    | dict.fromkeys(("Local", "Shared"), ".replication.rules")
+)
 
 
 def __getattr__(name: str) -> object:

@@ -11,18 +11,27 @@ from .sentence import Sentence
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
 #: The topic whose page helps with an alarm, by the first words of its key. The longest match counts.
-TOPICS = {word: topic for topic, words in {
-    "links": "path loss mtu hold carrier unseen restart peer arbiter",
-    "settings": "settings reference stale_wait conflict refused stray own_address port link address not_forwarding",
-    "conflict": "settings_conflict",
-    "networks": "missing routes routing advertise other_router enslaved unreachable",
-    "data": "data database degraded stale wal apply not_following not_ready",
-    "coverage": "scopes schema table column",
-    "services": "services service hook hooks check guests standby conntrack",
-    "leave": "replaced terms clone foreign_machine",
-    "quarantine": "quarantine", "files": "files", "pppoe": "pppoe", "notifications": "notify",
-    "firewall": "firewall", "certificates": "certificate", "rehearsal": "rehearsal",
-}.items() for word in words.split()}  # fmt: skip
+TOPICS = {
+    word: topic
+    for topic, words in {
+        "links": "path loss mtu hold carrier unseen restart peer arbiter",
+        "settings": "settings reference stale_wait conflict refused stray own_address port link address not_forwarding",
+        "conflict": "settings_conflict",
+        "networks": "missing routes routing advertise other_router enslaved unreachable",
+        "data": "data database degraded stale wal apply not_following not_ready",
+        "coverage": "scopes schema table column",
+        "services": "services service hook hooks check guests standby conntrack",
+        "leave": "replaced terms clone foreign_machine",
+        "quarantine": "quarantine",
+        "files": "files",
+        "pppoe": "pppoe",
+        "notifications": "notify",
+        "firewall": "firewall",
+        "certificates": "certificate",
+        "rehearsal": "rehearsal",
+    }.items()
+    for word in words.split()
+}
 
 
 class Alarm(NamedTuple):
@@ -79,8 +88,9 @@ class AlarmRegistry:
 
     def as_dicts(self, now: float) -> list[dict[str, Any]]:
         """Return the alarms as the verb ``status`` shows them."""
-        return [{**alarm.as_dict(), "since_s": round(self.age_s(key, now), 1)}
-                for key, (alarm, _) in self._raised.items()]  # fmt: skip
+        return [
+            {**alarm.as_dict(), "since_s": round(self.age_s(key, now), 1)} for key, (alarm, _) in self._raised.items()
+        ]
 
 
 def topic(key: str) -> str:

@@ -201,8 +201,11 @@ class Config:
         except ClusterError:
             raise
         except Exception as error:  # the host's code
-            raise _refuse(ConfigVars.FIRMWARE_VERSION, f"cannot be had: {type(error).__name__}: {error!s:.200}.",
-                          "The agent's user must be able to read it, too.") from error
+            raise _refuse(
+                ConfigVars.FIRMWARE_VERSION,
+                f"cannot be had: {type(error).__name__}: {error!s:.200}.",
+                "The agent's user must be able to read it, too.",
+            ) from error
 
 
 def _refuse(key: str, problem: str, remedy: str) -> ConfigError:
@@ -228,8 +231,11 @@ def _label(values: Mapping[str, Any], key: str, default: str) -> str:
 def _path(values: Mapping[str, Any], key: str, default: str) -> Path:
     path = Path(_text(values, key, default))
     if not path.is_absolute() or not str(path).isprintable():
-        raise _refuse(key, f"must be an absolute path of printable characters, not {str(path)!r:.60}.",
-                      "The web app and the agent may be started in different directories.")
+        raise _refuse(
+            key,
+            f"must be an absolute path of printable characters, not {str(path)!r:.60}.",
+            "The web app and the agent may be started in different directories.",
+        )
     return path
 
 
@@ -241,8 +247,11 @@ def _socket(values: Mapping[str, Any], state_dir: Path) -> Path:
     key = ConfigVars.CONTROL_SOCKET
     path = _path(values, key, str(state_dir / "agent.sock"))
     if len(bytes(path)) > _SOCKET_PATH_MAX:
-        raise _refuse(key, f"is longer than the {_SOCKET_PATH_MAX} bytes that a Unix socket's path may have.",
-                      f"Set it, or {ConfigVars.STATE_DIR} which it comes from, to a shorter path.")
+        raise _refuse(
+            key,
+            f"is longer than the {_SOCKET_PATH_MAX} bytes that a Unix socket's path may have.",
+            f"Set it, or {ConfigVars.STATE_DIR} which it comes from, to a shorter path.",
+        )
     return path
 
 
@@ -259,8 +268,11 @@ def _firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> Firmw
 
 def _checked_firmware(version: object) -> str:
     if not isinstance(version, str) or not 0 < len(version) <= 64 or not version.isprintable():
-        raise _refuse(ConfigVars.FIRMWARE_VERSION, f"must be a text of 1 to 64 characters, not {version!r:.60}.",
-                      "For example '5.2.03'.")
+        raise _refuse(
+            ConfigVars.FIRMWARE_VERSION,
+            f"must be a text of 1 to 64 characters, not {version!r:.60}.",
+            "For example '5.2.03'.",
+        )
     return version
 
 
@@ -300,8 +312,11 @@ def _outside(values: Mapping[str, Any]) -> str:
     key = ConfigVars.PASSIVE_INTERNET
     text = _text(values, key, "")
     host, _, port = text.rpartition(":")
-    if text and not (re.fullmatch(r"[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]+\]", host) and re.fullmatch("[0-9]{1,5}", port)
-                     and 0 < int(port) < 65536):  # fmt: skip
+    if text and not (
+        re.fullmatch(r"[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]+\]", host)
+        and re.fullmatch("[0-9]{1,5}", port)
+        and 0 < int(port) < 65536
+    ):
         raise _refuse(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
     return text
 
@@ -333,14 +348,20 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
             raise _refuse(stated[0], f"has no effect without {key}.", f"Set {key}, or remove {stated[0]}.")
         return None
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
-        raise _refuse(key, f"must be a list of at most {MOST_ENDPOINTS}, not {given!r:.60}.",
-                      "Name each member of etcd as https://ADDRESS:PORT.")
+        raise _refuse(
+            key,
+            f"must be a list of at most {MOST_ENDPOINTS}, not {given!r:.60}.",
+            "Name each member of etcd as https://ADDRESS:PORT.",
+        )
     for endpoint in endpoints:
         try:
             address_of(endpoint)
         except (ValueError, TypeError, AttributeError):
-            raise _refuse(key, f"must be https://ADDRESS:PORT with a numeric address, not {endpoint!r:.60}.",
-                          "For example https://192.0.2.7:2379.") from None
+            raise _refuse(
+                key,
+                f"must be https://ADDRESS:PORT with a numeric address, not {endpoint!r:.60}.",
+                "For example https://192.0.2.7:2379.",
+            ) from None
     for name in files:
         if not values.get(name):
             raise _refuse(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
@@ -368,8 +389,11 @@ def _database(values: Mapping[str, Any]) -> str | None:
         found = make_url(url)
     except (ArgumentError, ValueError, TypeError):
         # The value is not repeated: it holds a password.
-        raise _refuse(ConfigVars.DATABASE_URL, "is not an SQLAlchemy URL.",
-                      "For example postgresql+psycopg://user:password@/name.") from None
+        raise _refuse(
+            ConfigVars.DATABASE_URL,
+            "is not an SQLAlchemy URL.",
+            "For example postgresql+psycopg://user:password@/name.",
+        ) from None
     if found.get_backend_name() == "postgres":  # libpq takes this, SQLAlchemy does not
         url = found.set(drivername=found.drivername.replace("postgres", "postgresql", 1))
     return url if isinstance(url, str) else str(url.render_as_string(hide_password=False))
@@ -419,11 +443,15 @@ def _prefix(values: Mapping[str, Any], register_blueprint: bool) -> str:
     key = ConfigVars.URL_PREFIX
     prefix = _text(values, key, "/network/cluster")
     if values.get(key) and not register_blueprint:
-        raise _refuse(key, "has no effect with register_blueprint=False.",
-                      "Remove it and give url_prefix to app.register_blueprint(cluster.blueprint, ...).")
+        raise _refuse(
+            key,
+            "has no effect with register_blueprint=False.",
+            "Remove it and give url_prefix to app.register_blueprint(cluster.blueprint, ...).",
+        )
     if re.fullmatch("(/[A-Za-z0-9._~-]+)+", prefix) is None:
-        raise _refuse(key, f"must be words with a slash before each, not {prefix!r:.60}.",
-                      "For example /network/cluster.")
+        raise _refuse(
+            key, f"must be words with a slash before each, not {prefix!r:.60}.", "For example /network/cluster."
+        )
     return prefix
 
 
@@ -445,8 +473,11 @@ def _token(values: Mapping[str, Any]) -> str:
     key = ConfigVars.METRICS_TOKEN
     token = values.get(key) or ""
     if not isinstance(token, str) or (token and re.fullmatch(r"[A-Za-z0-9._~+/=-]{16,200}", token) is None):
-        raise _refuse(key, "must be a text of 16 to 200 letters, digits and signs of base64.",
-                      "For example what `openssl rand -hex 16` prints.")
+        raise _refuse(
+            key,
+            "must be a text of 16 to 200 letters, digits and signs of base64.",
+            "For example what `openssl rand -hex 16` prints.",
+        )
     return token
 
 

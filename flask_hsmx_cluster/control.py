@@ -36,9 +36,18 @@ from .sentence import Sentence, restored
 from .verbs import MAX_LINE, MAX_MAINTENANCE_S, VERBS, Verb
 
 __all__ = [
-    "MAX_FINDINGS", "MAX_LINE", "MAX_MAINTENANCE_S", "MAX_MESSAGE", "MAX_WORDS", "VERBS", "ControlClient", "Verb",
-    "error_from_dict", "read_json", "result_from_dict",
-]  # fmt: skip
+    "MAX_FINDINGS",
+    "MAX_LINE",
+    "MAX_MAINTENANCE_S",
+    "MAX_MESSAGE",
+    "MAX_WORDS",
+    "VERBS",
+    "ControlClient",
+    "Verb",
+    "error_from_dict",
+    "read_json",
+    "result_from_dict",
+]
 
 #: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
@@ -79,14 +88,15 @@ class ControlClient:
                 connection.sendall(request)
                 answer = _read_line(connection)
         except TimeoutError:
-            raise AgentUnavailable(Sentence("The agent did not answer within %(seconds)s s.",
-                                            seconds=f"{timeout_s:.0f}"),
-                                   SEE_LOG) from None
+            raise AgentUnavailable(
+                Sentence("The agent did not answer within %(seconds)s s.", seconds=f"{timeout_s:.0f}"), SEE_LOG
+            ) from None
         except PermissionError:
             raise NotAllowed(
                 Sentence("User id %(geteuid)s may not reach the cluster agent's socket.", geteuid=os.geteuid()),
-                Sentence("Add that user to the agent's group (usermod -aG hsmx-cluster USER), then restart the "
-                         "web app."),
+                Sentence(
+                    "Add that user to the agent's group (usermod -aG hsmx-cluster USER), then restart the web app."
+                ),
             ) from None
         except OSError as error:
             raise AgentUnavailable(

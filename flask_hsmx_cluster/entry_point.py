@@ -75,8 +75,10 @@ class _Both(_Lazy):
     def get_help(self, ctx: click.Context) -> str:
         parts = [_ours().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
         if hidden := sorted(_ours().commands.keys() & getattr(self._hosts, "commands", ())):
-            parts.append(f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
-                         'Give the app\'s group a second name: app.cli.add_command(group, "NAME").')
+            parts.append(
+                f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
+                'Give the app\'s group a second name: app.cli.add_command(group, "NAME").'
+            )
         return "\n\n".join(parts)
 
 

@@ -127,8 +127,9 @@ class Replaced(PeerUnavailable):
     code = "replaced"
 
     MESSAGE = Sentence("This gateway was replaced. The cluster continues without it.")
-    REMEDY = Sentence("Let this gateway leave the cluster. Then join again with a pairing code, or use it for "
-                      "something else.")
+    REMEDY = Sentence(
+        "Let this gateway leave the cluster. Then join again with a pairing code, or use it for something else."
+    )
 
     def __init__(self, message: str = MESSAGE, remedy: str = REMEDY) -> None:
         super().__init__(message, remedy)
@@ -154,8 +155,15 @@ class DataConflict(ClusterError):
     code = "conflict"
 
     def __init__(
-        self, message: str, remedy: str = "", *, kind: str = "", wanted: Values | None = None,
-        present: Values | None = None, base: Values | None = None, seen: str = "",
+        self,
+        message: str,
+        remedy: str = "",
+        *,
+        kind: str = "",
+        wanted: Values | None = None,
+        present: Values | None = None,
+        base: Values | None = None,
+        seen: str = "",
     ) -> None:
         super().__init__(message, remedy)
         self.seen = seen
@@ -171,15 +179,22 @@ class DataConflict(ClusterError):
 
     def as_dict(self) -> dict[str, object]:
         shown = {"wanted": self.wanted, "present": self.present, "base": self.base}
-        return {**super().as_dict(), "kind": self.kind, "can_overwrite": self.can_overwrite, "seen": self.seen,
-                **{name: values and _clipped(values) for name, values in shown.items()}}  # fmt: skip
+        return {
+            **super().as_dict(),
+            "kind": self.kind,
+            "can_overwrite": self.can_overwrite,
+            "seen": self.seen,
+            **{name: values and _clipped(values) for name, values in shown.items()},
+        }
 
 
 def _clipped(values: Values) -> Values:
     """Return values short enough for one message between the agents."""
     longest = max(16, _CONFLICT_CHARACTERS // max(1, len(values)))
-    return {name: value if value is None or len(value) <= longest else f"{value[: longest - 1]}…"
-            for name, value in values.items()}  # fmt: skip
+    return {
+        name: value if value is None or len(value) <= longest else f"{value[: longest - 1]}…"
+        for name, value in values.items()
+    }
 
 
 @dataclass(frozen=True)

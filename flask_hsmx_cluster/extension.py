@@ -195,7 +195,12 @@ class HSMXCluster:
             self.init_app(app)
 
     def init_app(
-        self, app: Flask, db: Any = None, *, permission: Permission | None = None, metadata: MetaData | None = None,
+        self,
+        app: Flask,
+        db: Any = None,
+        *,
+        permission: Permission | None = None,
+        metadata: MetaData | None = None,
         user: UserName | None = None,
     ) -> None:
         """Set up an app. ``db``, ``permission``, ``metadata`` and ``user`` override those given to the constructor.
@@ -222,9 +227,16 @@ class HSMXCluster:
         )
         database = _checked_database(self._db if db is None else db)
         app.extensions[_EXTENSION] = _State(
-            config, ControlClient(config.control_socket), permission, database,
-            _checked_metadata(self._metadata if metadata is None else metadata), self._declarations,
-            self._hooks, self.blueprint, self._firewall_rules, user,
+            config,
+            ControlClient(config.control_socket),
+            permission,
+            database,
+            _checked_metadata(self._metadata if metadata is None else metadata),
+            self._declarations,
+            self._hooks,
+            self.blueprint,
+            self._firewall_rules,
+            user,
         )
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
@@ -267,9 +279,14 @@ class HSMXCluster:
         return register
 
     def health_check(
-        self, name: str, check: CheckFunction | Sequence[str], *, every_s: float = 5.0, limit_s: float = 2.0,
+        self,
+        name: str,
+        check: CheckFunction | Sequence[str],
+        *,
+        every_s: float = 5.0,
+        limit_s: float = 2.0,
         moves_role: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Register a periodic health check, which runs in either role.
 
         :param check: a function, which fails by returning False or raising; or a command, which ends with 0 if all is
@@ -356,8 +373,11 @@ def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
     report = found.call("firewall", peers=list(peers))
     services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
     sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
-    findings = [finding.as_dict() for function in found.firewall_rules
-                for finding in check(stated(_host_rules(function)), services, list(sources.values()))]
+    findings = [
+        finding.as_dict()
+        for function in found.firewall_rules
+        for finding in check(stated(_host_rules(function)), services, list(sources.values()))
+    ]
     return {**report, "findings": [*findings, *report["findings"]]}
 
 

@@ -444,22 +444,25 @@ class EventEvidence(Base):
 
 #: The keys and values of events' sentences, as JSON.
 EVENT_SENTENCES = Table(
-    "event_sentences", MetaData(),
+    "event_sentences",
+    MetaData(),
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("sentences", String, nullable=False),
-)  # fmt: skip
+)
 #: The user who caused an event.
 EVENT_USERS = Table(
-    "event_users", MetaData(),
+    "event_users",
+    MetaData(),
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("user", String, nullable=False),
-)  # fmt: skip
+)
 #: Who made a revision. It is not signed: an older gateway must arrive at the same digest.
 REVISION_ORIGINS = Table(
-    "revision_origins", MetaData(),
+    "revision_origins",
+    MetaData(),
     Column("revision", String, ForeignKey(SettingsRevision.__table__.c.digest, ondelete="CASCADE"), primary_key=True),
     Column("user", String, nullable=False),
     Column("automatic", Boolean, nullable=False),
-)  # fmt: skip
+)
 #: The latest revisions that were saved on trial, as JSON; at most two.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))

@@ -160,8 +160,9 @@ class JsonConfig:
 def _written(cls: Any) -> list[tuple[str, object]]:
     """Return the name of each field, with the value at which it is omitted."""
     hints = get_type_hints(cls, include_extras=True)
-    return [(field.name, field.default if OMIT_DEFAULT in get_args(hints[field.name]) else MISSING)
-            for field in fields(cls)]  # fmt: skip
+    return [
+        (field.name, field.default if OMIT_DEFAULT in get_args(hints[field.name]) else MISSING) for field in fields(cls)
+    ]
 
 
 def _parse_interface(text: str) -> Interface:
@@ -175,8 +176,11 @@ def _parse_interface(text: str) -> Interface:
 
 #: Types that are written as text.
 _PARSERS: dict[Any, _Reader] = {
-    Address: ip_address, Interface: _parse_interface, AnyNetwork: ip_network, bytes: bytes.fromhex,
-}  # fmt: skip
+    Address: ip_address,
+    Interface: _parse_interface,
+    AnyNetwork: ip_network,
+    bytes: bytes.fromhex,
+}
 
 
 @cache

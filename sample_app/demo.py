@@ -64,14 +64,17 @@ def show(first_port: int) -> int:
         stack.callback(forwarder.close)
         links = {name: f"http://127.0.0.1:{port + number}" for number, name in enumerate(("a", "b", "virtual"), 1)}
         stack.enter_context(contextlib.closing(LabPage(lab, machines, links, port)))
-        print(f"""
+        print(
+            f"""
   The lab     http://127.0.0.1:{port}     pull cables, switch power, watch the client
-  Gateway A   {links['a']}     log in as admin / admin
-  Gateway B   {links['b']}     log in as admin / admin
-  Virtual IP  {links['virtual']}     whoever is active answers (after forming the cluster)
-  The portal  {links['virtual']}/welcome     log in as a guest, with a code from the page Vouchers
+  Gateway A   {links["a"]}     log in as admin / admin
+  Gateway B   {links["b"]}     log in as admin / admin
+  Virtual IP  {links["virtual"]}     whoever is active answers (after forming the cluster)
+  The portal  {links["virtual"]}/welcome     log in as a guest, with a code from the page Vouchers
 
-Ctrl-C ends it all.""", flush=True)
+Ctrl-C ends it all.""",
+            flush=True,
+        )
         with contextlib.suppress(KeyboardInterrupt):
             signal.pause()
         print("\nTaking the lab down ...", flush=True)

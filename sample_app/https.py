@@ -60,12 +60,16 @@ def make(names: list[str], days: int, start: datetime | None = None) -> bytes:
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, names[0][:64])])
     start = start or datetime.now(UTC) - timedelta(minutes=5)
     certificate = (
-        x509.CertificateBuilder().subject_name(subject).issuer_name(subject).public_key(key.public_key())
-        .serial_number(x509.random_serial_number()).not_valid_before(start)
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(start)
         .not_valid_after(start + timedelta(days=days))
         .add_extension(x509.SubjectAlternativeName(list(map(_name, names))), critical=False)
         .sign(key, hashes.SHA256())
-    )  # fmt: skip
+    )
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -130,9 +134,11 @@ def _shown(content: bytes) -> Shown:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     return Shown(
         ":".join(f"{byte:02X}" for byte in certificate.fingerprint(hashes.SHA256())),
-        certificate.subject.rfc4514_string(), certificate.issuer.rfc4514_string(),
-        tuple(str(one.value) for one in names), certificate.not_valid_after_utc,
-    )  # fmt: skip
+        certificate.subject.rfc4514_string(),
+        certificate.issuer.rfc4514_string(),
+        tuple(str(one.value) for one in names),
+        certificate.not_valid_after_utc,
+    )
 
 
 class Terminator:

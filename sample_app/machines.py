@@ -29,8 +29,12 @@ _FIRST_REQUEST = "import urllib.request; urllib.request.urlopen('http://127.0.0.
 def _addresses(gateway: Gateway) -> str:
     """Return a gateway's addresses on the links, for the other one's firewall."""
     kinds = {"sync0": "sync", "backup0": "backup", "lan0": "service"}
-    return ",".join(f"{kinds[port]}={one.partition('/')[0]}" for port, addresses in gateway.addresses.items()
-                    if port in kinds for one in addresses)
+    return ",".join(
+        f"{kinds[port]}={one.partition('/')[0]}"
+        for port, addresses in gateway.addresses.items()
+        if port in kinds
+        for one in addresses
+    )
 
 
 class Machines:
@@ -107,9 +111,17 @@ class Machines:
     def _site(self, gateway: Gateway, internet: Internet) -> Site:
         outside, leases = self.lab.outside, gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(
-            port="lan0", address=self.lab.virtual_ip, pool="10.0.0.200,10.0.0.250", leases=str(leases / "dhcp.leases"),
-            resolver=outside, probe_name=SITE, probe_host=f"{outside}:80", radius=outside, secret=internet.secret,
-            interim_s=1, socket=str(gateway.state / "gate.sock"),
+            port="lan0",
+            address=self.lab.virtual_ip,
+            pool="10.0.0.200,10.0.0.250",
+            leases=str(leases / "dhcp.leases"),
+            resolver=outside,
+            probe_name=SITE,
+            probe_host=f"{outside}:80",
+            radius=outside,
+            secret=internet.secret,
+            interim_s=1,
+            socket=str(gateway.state / "gate.sock"),
         )
 
     def _start_daemon(self, gateway: Gateway) -> None:
@@ -117,8 +129,14 @@ class Machines:
             before.kill()
             before.wait()
         environment = [f"{key}={value}" for key, value in gateway.environment.items()]
-        program = ["env", f"PYTHONPATH={REPOSITORY}", *environment, sys.executable, "-m",
-                   "sample_app.firmware.network_daemon"]
+        program = [
+            "env",
+            f"PYTHONPATH={REPOSITORY}",
+            *environment,
+            sys.executable,
+            "-m",
+            "sample_app.firmware.network_daemon",
+        ]
         with (gateway.directory / "network.log").open("ab") as log:
             self._daemons[gateway.name] = gateway.namespace.popen(
                 *command(NETWORK_UID, "-all,+net_admin", gateway.directory, program), output=log

@@ -192,8 +192,10 @@ def run(as_json: bool) -> int:
 def table(steps: list[Step]) -> str:
     """Return the steps as a table for people."""
     width = max(len(step.step) for step in steps)
-    lines = [f"{'step':{width}}  {'held':4}  {'outage':>9}  active  the guest",
-             f"{'':-<{width}}  ----  ---------  ------  ---------"]
+    lines = [
+        f"{'step':{width}}  {'held':4}  {'outage':>9}  active  the guest",
+        f"{'':-<{width}}  ----  ---------  ------  ---------",
+    ]
     for step in steps:
         outage = "-" if step.outage_ms is None else f"{step.outage_ms:.0f} ms"
         guest = f"logged in, {step.guest.mbit} Mbit/s, {step.guest.accounted_s} s accounted" if step.guest else "-"

@@ -54,10 +54,14 @@ class Authority:
         self, subject: x509.Name, key: ec.EllipticCurvePublicKey, *extensions: x509.ExtensionType
     ) -> x509.CertificateBuilder:
         builder = (
-            x509.CertificateBuilder().subject_name(subject).issuer_name(self._name).public_key(key)
-            .serial_number(x509.random_serial_number()).not_valid_before(_START)
+            x509.CertificateBuilder()
+            .subject_name(subject)
+            .issuer_name(self._name)
+            .public_key(key)
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(_START)
             .not_valid_after(_START + datetime.timedelta(36500))
-        )  # fmt: skip
+        )
         for extension in extensions:
             builder = builder.add_extension(extension, critical=isinstance(extension, x509.BasicConstraints))
         return builder
@@ -74,12 +78,31 @@ def command(directory: Path, authority: Authority, address: str, port: int = 237
     certificate, key = authority.certify("etcd", address)
     url, peers = f"https://{address}:{port}", f"http://127.0.0.1:{peer_port}"
     return [
-        PROGRAM, "--name", "arbiter", "--data-dir", str(directory), "--listen-client-urls", url,
-        "--advertise-client-urls", url, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-        "--initial-cluster", f"arbiter={peers}", "--cert-file", str(certificate), "--key-file", str(key),
-        "--client-cert-auth", "--trusted-ca-file", str(authority.ca), "--auto-compaction-retention=1",
+        PROGRAM,
+        "--name",
+        "arbiter",
+        "--data-dir",
+        str(directory),
+        "--listen-client-urls",
+        url,
+        "--advertise-client-urls",
+        url,
+        "--listen-peer-urls",
+        peers,
+        "--initial-advertise-peer-urls",
+        peers,
+        "--initial-cluster",
+        f"arbiter={peers}",
+        "--cert-file",
+        str(certificate),
+        "--key-file",
+        str(key),
+        "--client-cert-auth",
+        "--trusted-ca-file",
+        str(authority.ca),
+        "--auto-compaction-retention=1",
         "--unsafe-no-fsync",
-    ]  # fmt: skip
+    ]
 
 
 class LabArbiter:
@@ -98,9 +121,12 @@ class LabArbiter:
         """Name it to a gateway, whose agent knows of it from its next start on."""
         certificate, key = self._authority.certify(gateway.node_name)
         keys = {
-            "ARBITER": f"https://{self._lab.router_address}:2379", "ARBITER_CA": str(self._authority.ca),
-            "ARBITER_CERTIFICATE": str(certificate), "ARBITER_KEY": str(key), "ARBITER_REQUIRED": str(required).lower(),
-        }  # fmt: skip
+            "ARBITER": f"https://{self._lab.router_address}:2379",
+            "ARBITER_CA": str(self._authority.ca),
+            "ARBITER_CERTIFICATE": str(certificate),
+            "ARBITER_KEY": str(key),
+            "ARBITER_REQUIRED": str(required).lower(),
+        }
         gateway.environment |= {f"HSMX_CLUSTER_{name}": value for name, value in keys.items()}
 
     def start(self) -> None:

@@ -47,9 +47,7 @@ class Migrations:
         (directory / "versions").mkdir()
         (directory / "env.py").write_text(_ENV)
         for number, step in enumerate(steps, 1):
-            text = _REVISION.format(
-                revision=str(number), before=str(number - 1) if number > 1 else None, upgrade=step
-            )
+            text = _REVISION.format(revision=str(number), before=str(number - 1) if number > 1 else None, upgrade=step)
             (directory / "versions" / f"{number}.py").write_text(text)
 
     def upgrade(self, connect: Callable[[], Any], revision: str = "head") -> None:

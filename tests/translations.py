@@ -74,8 +74,10 @@ def write(language: str, known: dict[str, Forms]) -> None:
     plural = f'"Plural-Forms: {catalog.plural_forms}\\n"'
     with (FOLDER / f"{language}.po").open("wb") as file:
         # Babel's own header has dates, which would change with each run.
-        file.write(f'{catalog.header_comment}\nmsgid ""\nmsgstr ""\n"Language: {language}\\n"\n'
-                   f'"Content-Type: text/plain; charset=UTF-8\\n"\n{plural}\n\n'.encode())  # fmt: skip
+        file.write(
+            f'{catalog.header_comment}\nmsgid ""\nmsgstr ""\n"Language: {language}\\n"\n'
+            f'"Content-Type: text/plain; charset=UTF-8\\n"\n{plural}\n\n'.encode()
+        )
         write_po(file, catalog, width=0, omit_header=True)
 
 

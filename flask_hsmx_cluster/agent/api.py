@@ -71,8 +71,10 @@ class AgentAPI(AgentStatus, DataVerbs):
         try:
             ports = [dict(port) for port in checks.ports_from(reply.get("ports"))]
         except ValueError:
-            raise PeerUnavailable(Sentence("The other gateway's list of interfaces cannot be read."),
-                                  Sentence("Install the same version on both gateways.")) from None
+            raise PeerUnavailable(
+                Sentence("The other gateway's list of interfaces cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
         return {"ports": ports, "node_name": peer.name if peer else ""}
 
@@ -120,7 +122,10 @@ class AgentAPI(AgentStatus, DataVerbs):
         return self._settings.save(wanted, base_revision, confirm_within_s, dry_run)
 
     def restore_revision(
-        self, revision: int, base_revision: int | None = None, confirm_within_s: int | None = None,
+        self,
+        revision: int,
+        base_revision: int | None = None,
+        confirm_within_s: int | None = None,
         dry_run: bool = False,
     ) -> dict[str, Any]:
         return self._settings.restore(revision, base_revision, confirm_within_s, dry_run)
@@ -139,10 +144,15 @@ class AgentAPI(AgentStatus, DataVerbs):
             cluster.become_own_machine()
             wanted = from_dict(filled(settings, None, *self._who(), former_id))
             if [node.node_id for node in wanted.nodes] != [cluster.node_id]:
-                raise ChecksFailed([Finding(
-                    "node_count", Sentence("A cluster is created with this gateway alone."),
-                    Sentence("Leave the other gateway out, and let it join with a pairing code."),
-                )])
+                raise ChecksFailed(
+                    [
+                        Finding(
+                            "node_count",
+                            Sentence("A cluster is created with this gateway alone."),
+                            Sentence("Leave the other gateway out, and let it join with a pairing code."),
+                        )
+                    ]
+                )
             report = self._preflight.run(wanted, None)
             if report.blocking:
                 raise ChecksFailed(report.findings)
@@ -182,8 +192,9 @@ class AgentAPI(AgentStatus, DataVerbs):
             self._rpc.announce("failover")
             return self._hand_over()
         if not self._cluster.has_peer(heads):
-            raise RequestRefused(Sentence("There is no other gateway in the cluster."),
-                                 Sentence("Let it join with a pairing code."))
+            raise RequestRefused(
+                Sentence("There is no other gateway in the cluster."), Sentence("Let it join with a pairing code.")
+            )
         self._store.attribution.expect("failover")
         return self._rpc.ask("failover", timeout_s=18.0, repeatable=False)
 
@@ -201,8 +212,9 @@ class AgentAPI(AgentStatus, DataVerbs):
     def _demand_same_settings(self) -> None:
         """Refuse if the peer has older settings: it would not serve new addresses."""
         if (unfit := self._revisions.unfit) is not None:
-            raise RequestRefused(Sentence("The other gateway has other settings. %(why)s", why=unfit.message),
-                                 unfit.remedy)
+            raise RequestRefused(
+                Sentence("The other gateway has other settings. %(why)s", why=unfit.message), unfit.remedy
+            )
         if (undelivered := self._revisions.undelivered) is not None and self._cluster.require_heads().pending:
             raise RequestRefused(undelivered.message, undelivered.remedy)
 

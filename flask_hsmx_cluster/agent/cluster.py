@@ -117,15 +117,17 @@ class Cluster:
         """
         heads = self.heads()
         if heads is None:
-            raise RequestRefused(Sentence("This gateway is not in a cluster."),
-                                 Sentence("Create a cluster, or join one."))
+            raise RequestRefused(
+                Sentence("This gateway is not in a cluster."), Sentence("Create a cluster, or join one.")
+            )
         return heads
 
     def require_unformed(self) -> None:
         """Raise :class:`RequestRefused` if this gateway is in a cluster."""
         if self.heads() is not None:
-            raise RequestRefused(Sentence("This gateway is in a cluster already."),
-                                 Sentence("Leave that cluster first."))
+            raise RequestRefused(
+                Sentence("This gateway is in a cluster already."), Sentence("Leave that cluster first.")
+            )
 
     def has_peer(self, heads: Heads) -> bool:
         """Whether there is another gateway in the cluster."""
@@ -171,8 +173,9 @@ class Cluster:
         """Return the key that signs."""
         keys = self.store.keys()
         if not keys:
-            raise RequestRefused(Sentence("This gateway has no cluster key."),
-                                 Sentence("Leave the cluster, and join it again."))
+            raise RequestRefused(
+                Sentence("This gateway has no cluster key."), Sentence("Leave the cluster, and join it again.")
+            )
         return keys[0]
 
     @property
@@ -212,8 +215,9 @@ class Cluster:
         :raises RequestRefused: another one is under way.
         """
         if not self._change_lock.acquire(timeout=CHANGE_TIMEOUT_S):
-            raise RequestRefused(Sentence("The cluster is being changed right now."),
-                                 Sentence("Try again in a few seconds."))
+            raise RequestRefused(
+                Sentence("The cluster is being changed right now."), Sentence("Try again in a few seconds.")
+            )
         try:
             yield
         finally:
@@ -256,8 +260,9 @@ class Cluster:
         try:
             self.heartbeat.apply(membership)
         except ClusterError as error:  # too late for a rollback
-            self.store.record("apply_failed", "warning", Sentence("The virtual IPs could not be applied again."),
-                              [error.message])
+            self.store.record(
+                "apply_failed", "warning", Sentence("The virtual IPs could not be applied again."), [error.message]
+            )
 
     def _restore(self, former: Membership | None) -> None:
         try:
@@ -312,15 +317,26 @@ class Cluster:
     def services(self, connections: bool = False) -> tuple[Service, ...]:
         """Return the ports of this gateway that the other one uses."""
         config = self.config
-        return services(self.firmwares(), config.http_port, config.database_port, config.heartbeat_port, connections,
-                        ssh=config.stated_files.ssh_port, rsync=config.stated_files.rsync_port)  # fmt: skip
+        return services(
+            self.firmwares(),
+            config.http_port,
+            config.database_port,
+            config.heartbeat_port,
+            connections,
+            ssh=config.stated_files.ssh_port,
+            rsync=config.stated_files.rsync_port,
+        )
 
     def keep_table(self, coming: Heads | None = None) -> str:
         """Bring our own packet rules in line with the settings in force, and those that are about to be."""
         if not self.table.wanted:
             return self.table.keep((), ())
-        revisions = [revision for heads in (self.heads(), coming) if heads is not None
-                     for revision in (heads.applied, heads.prepared, heads.there)]
+        revisions = [
+            revision
+            for heads in (self.heads(), coming)
+            if heads is not None
+            for revision in (heads.applied, heads.prepared, heads.there)
+        ]
         return self.table.keep(self.services(), sources_of(self.node_id, revisions))
 
     def resume(self) -> None:

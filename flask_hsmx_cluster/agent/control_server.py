@@ -65,9 +65,12 @@ class ControlServer:
     """
 
     def __init__(
-        self, config: AgentConfig, service: AgentAPI | RecoveryAPI,
-        is_peer_address: Callable[[str], bool] = lambda address: False, clock: Callable[[], float] = boot_time_s,
-    ) -> None:  # fmt: skip
+        self,
+        config: AgentConfig,
+        service: AgentAPI | RecoveryAPI,
+        is_peer_address: Callable[[str], bool] = lambda address: False,
+        clock: Callable[[], float] = boot_time_s,
+    ) -> None:
         self._path = Path(config.control_socket)
         self._allowed = {0, os.getuid(), *config.allowed_uids}
         self._service = service
@@ -163,8 +166,10 @@ class ControlServer:
         try:
             uid = _uid_of(connection)
             if uid not in self._allowed:
-                raise NotAllowed(Sentence("User id %(uid)s may not use the control socket.", uid=uid),
-                                 Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."))
+                raise NotAllowed(
+                    Sentence("User id %(uid)s may not use the control socket.", uid=uid),
+                    Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."),
+                )
             verb, arguments, name = _parse(_read_line(connection, self._slow[uid]))
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
@@ -185,8 +190,10 @@ class ControlServer:
         if VERBS[verb].relayed:
             bound, what = self._relays, Sentence("Too many messages are arriving from the network.")
         elif VERBS[verb].patient:
-            bound, what = self._patient, Sentence("Too many requests are waiting for the other gateway or the "
-                                                  "database.")
+            bound, what = (
+                self._patient,
+                Sentence("Too many requests are waiting for the other gateway or the database."),
+            )
         if bound is not None and not bound.acquire(blocking=False):
             raise RequestRefused(what, Sentence("Try again in a second."))
         try:
@@ -244,8 +251,9 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
         raise RequestRefused(Sentence("There is no verb %(verb)s.", verb=f"{verb!r:.40}"))
     table = VERBS[verb].arguments
     if unknown := sorted(set(arguments) - set(table)):
-        raise RequestRefused(Sentence("%(verb)s takes no argument %(unknown)s.",
-                                      verb=verb, unknown=f"{unknown[0]!r:.40}"))
+        raise RequestRefused(
+            Sentence("%(verb)s takes no argument %(unknown)s.", verb=verb, unknown=f"{unknown[0]!r:.40}")
+        )
     for name, argument in table.items():
         if name not in arguments:
             if argument.required:
@@ -266,8 +274,9 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
         return bytes(line)
     if not slow.acquire(blocking=False):
         connection.shutdown(socket.SHUT_RD)  # nothing more is read, so nothing is waited for
-        raise RequestRefused(Sentence("Too many half-sent requests of one user."),
-                             Sentence("Send each request in one go."))
+        raise RequestRefused(
+            Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
+        )
     try:
         if _read_on(connection, line, READ_TIMEOUT_S):
             return bytes(line)

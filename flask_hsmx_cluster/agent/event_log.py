@@ -12,16 +12,36 @@ from typing import Any
 
 log = logging.getLogger(__name__)
 #: Kinds of events whose condition raises an alarm if it lasts.
-ALARMED = frozenset({
-    "clone", "conflict", "data_late", "data_stale", "degraded", "follow_failed", "foreign_machine", "hold", "peer_lost",
-    "peer_stopped", "quarantined", "service_failed", "settings_conflict", "wait", "was_replaced",
-})  # fmt: skip
+ALARMED = frozenset(
+    {
+        "clone",
+        "conflict",
+        "data_late",
+        "data_stale",
+        "degraded",
+        "follow_failed",
+        "foreign_machine",
+        "hold",
+        "peer_lost",
+        "peer_stopped",
+        "quarantined",
+        "service_failed",
+        "settings_conflict",
+        "wait",
+        "was_replaced",
+    }
+)
 #: Endings of the event ``active`` after a requested or first activation.
 ORDINARY = (
-    "an operator requested a failover", "agent was stopped", "went into maintenance", "agent was restarted",
-    "had been healthy for long enough", "it created the cluster", "it was the only gateway in the cluster",
+    "an operator requested a failover",
+    "agent was stopped",
+    "went into maintenance",
+    "agent was restarted",
+    "had been healthy for long enough",
+    "it created the cluster",
+    "it was the only gateway in the cluster",
     "its agent was restarted while its lease was still valid",
-)  # fmt: skip
+)
 #: Alarms that need no action.
 CALM = frozenset({"restart"})
 #: An alarm is logged after lasting this long, s. One that another alarm explained must outlive it by this long.

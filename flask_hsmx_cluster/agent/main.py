@@ -128,9 +128,15 @@ def run(config: AgentConfig) -> None:
     stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
     client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
     loop = HeartbeatLoop(
-        writer, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=replicator,
-        synchronous=config.synchronous, services=services, arbiter=client,
-    )  # fmt: skip
+        writer,
+        TermMemory.of(config.state_dir),
+        config.heartbeat_port,
+        clock_stepped=jobs.rearm,
+        link=replicator,
+        synchronous=config.synchronous,
+        services=services,
+        arbiter=client,
+    )
     arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
     files = FilesProcess(config.log_level)
     ended, stopped, leaving = Shutdown(), threading.Event(), threading.Event()
@@ -144,9 +150,18 @@ def run(config: AgentConfig) -> None:
         threading.Timer(LEAVE_AFTER_S, stop).start()
 
     service = AgentAPI(
-        config, store, loop, jobs.as_dicts, replicator=replicator, services=(services, loop.services), files=files,
-        soon=jobs.soon, leave=leave, arbiter=arbiter, post=partial(post, stalled=set()),
-    )  # fmt: skip
+        config,
+        store,
+        loop,
+        jobs.as_dicts,
+        replicator=replicator,
+        services=(services, loop.services),
+        files=files,
+        soon=jobs.soon,
+        leave=leave,
+        arbiter=arbiter,
+        post=partial(post, stalled=set()),
+    )
 
     for role in ("active", "passive"):  # at once: an active gateway must stop pulling files
         writer.when(role, partial(jobs.soon, SET_UP))
@@ -157,8 +172,12 @@ def run(config: AgentConfig) -> None:
         try:
             service.restart()
         except ClusterError as error:
-            writer.record("restart_refused", "warning",
-                         Sentence("The agent was not restarted: %(why)s", why=error.message), (error.remedy,))
+            writer.record(
+                "restart_refused",
+                "warning",
+                Sentence("The agent was not restarted: %(why)s", why=error.message),
+                (error.remedy,),
+            )
 
     signal.signal(signal.SIGHUP, lambda *_: threading.Thread(target=restart, name="restart").start())
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -59,6 +59,8 @@ def put_aside(state_dir: Path) -> Path:
             if path.exists():
                 path.rename(f"{kept}{companion}")
     except OSError as error:
-        raise RequestRefused(Sentence("The damaged node store cannot be renamed: %(why)s.", why=cause_of(error)),
-                             Sentence("The agent's user must own HSMX_CLUSTER_STATE_DIR.")) from None
+        raise RequestRefused(
+            Sentence("The damaged node store cannot be renamed: %(why)s.", why=cause_of(error)),
+            Sentence("The agent's user must own HSMX_CLUSTER_STATE_DIR."),
+        ) from None
     return kept

@@ -108,8 +108,15 @@ class Jobs:
         with self._lock:
             state = self._states[name] = JobState(name, period_s, work)
             # The trigger only keeps the job in the scheduler: moving a job costs less than adding one for each run.
-            self._scheduler.add_job(self._run, IntervalTrigger(days=365, timezone=UTC), args=(state,), id=name,
-                                    name=name, replace_existing=True, executor="apart" if apart else "default")
+            self._scheduler.add_job(
+                self._run,
+                IntervalTrigger(days=365, timezone=UTC),
+                args=(state,),
+                id=name,
+                name=name,
+                replace_existing=True,
+                executor="apart" if apart else "default",
+            )
             self._arm(state, 0.0)
 
     def soon(self, name: str) -> None:

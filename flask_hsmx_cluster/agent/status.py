@@ -128,21 +128,29 @@ class AgentStatus(Agent):
         if isinstance(not_in_force, Replaced):
             yield Alarm("replaced", "critical", not_in_force.message, not_in_force.remedy)
         elif not_in_force is not None:
-            yield Alarm("settings_not_in_force", "critical",
-                        Sentence("The cluster settings are not in force on this gateway: %(why)s",
-                                 why=not_in_force.message),
-                        joined([not_in_force.remedy, RETRIED]))  # fmt: skip
+            yield Alarm(
+                "settings_not_in_force",
+                "critical",
+                Sentence("The cluster settings are not in force on this gateway: %(why)s", why=not_in_force.message),
+                joined([not_in_force.remedy, RETRIED]),
+            )
         if foreign:
             yield Alarm(
-                "foreign_machine", "critical",
+                "foreign_machine",
+                "critical",
                 Sentence("The node store was written on another machine. This gateway stays out of the cluster."),
-                Sentence("If this disk is a copy, join the cluster again here. The original is not affected. If this "
-                         "machine's network cards are only late, it rejoins automatically when one appears."),
-            )  # fmt: skip
+                Sentence(
+                    "If this disk is a copy, join the cluster again here. The original is not affected. If this "
+                    "machine's network cards are only late, it rejoins automatically when one appears."
+                ),
+            )
         if heads is None and not foreign and self._store.joining() is not None:
             yield Alarm(
-                "joining", "warning",
+                "joining",
+                "warning",
                 Sentence("The other gateway has not confirmed that this gateway has joined."),
-                Sentence("The agent retries automatically. Check that the other gateway is reachable. If it is gone "
-                         "for good, choose “Cancel joining” or run `flask cluster leave --force`."),
-            )  # fmt: skip
+                Sentence(
+                    "The agent retries automatically. Check that the other gateway is reachable. If it is gone "
+                    "for good, choose “Cancel joining” or run `flask cluster leave --force`."
+                ),
+            )

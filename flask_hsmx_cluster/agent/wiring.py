@@ -94,7 +94,8 @@ class Agent(ABC):
         self._path_mtu = PathMtu(self._cluster, self._rpc, soon)
         self._data = (
             ReplicationManager(self._cluster, self._rpc, replicator, heartbeat.listen_to_children)
-            if replicator else None
+            if replicator
+            else None
         )
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
         self._revisions = SettingsSync(self._cluster, self._rpc, check_data)
@@ -106,9 +107,7 @@ class Agent(ABC):
             ServicesManager(self._cluster, self._rpc, *services, heartbeat.listen_to_children) if services else None
         )
         self._pppoe = PPPoEManager(self._cluster, self._rpc, self._services) if self._services else None
-        self._conntrack = (
-            ConntrackMonitor(self._cluster, self._rpc, self._services.shown) if self._services else None
-        )
+        self._conntrack = ConntrackMonitor(self._cluster, self._rpc, self._services.shown) if self._services else None
         self._notifier = NotifyManager(self._cluster, self._rpc, self.situation)
         self._firewall = FirewallManager(self._cluster, self._rpc, lambda: bool(self._data and self._data.shared))
         self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
@@ -125,9 +124,24 @@ class Agent(ABC):
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
         self._interfaces = InterfaceManager(self._cluster)
-        managers = (self._data_admin, self._settings, self._interfaces, self._settings.trials, self._path_mtu,
-                    self._firewall, self._notifier, self._renewal, self._data, self._services, self._pppoe,
-                    self._conntrack, self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
+        managers = (
+            self._data_admin,
+            self._settings,
+            self._interfaces,
+            self._settings.trials,
+            self._path_mtu,
+            self._firewall,
+            self._notifier,
+            self._renewal,
+            self._data,
+            self._services,
+            self._pppoe,
+            self._conntrack,
+            self._files,
+            self._history,
+            self._rehearsals,
+            arbiter,
+        )
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
@@ -237,8 +251,10 @@ class Agent(ABC):
         return {
             "finish joining": (FINISH_INTERVAL_S, self._joining.finish),
             "put settings in force": (IN_FORCE_INTERVAL_S, self._come_into_force),
-            PREFERRED_JOB: (lambda: PREFERRED_INTERVAL_S if self._has_preferred() else DORMANT_S,
-                            self._look_at_preference),
+            PREFERRED_JOB: (
+                lambda: PREFERRED_INTERVAL_S if self._has_preferred() else DORMANT_S,
+                self._look_at_preference,
+            ),
             "housekeeping": (HOUSEKEEPING_INTERVAL_S, self._housekeep),
             "alarms": (ALARMS_INTERVAL_S, self._log_alarms),
             **{name: job for manager in self._managers for name, job in manager.periodic_jobs().items()},

@@ -163,9 +163,9 @@ class WorkerProcess:
         :raises ClusterError: what it answered.
         """
         if not self._asking.acquire(timeout=timeout_s):
-            raise self.Down(Sentence("%(name)s was busy for %(seconds)s s.", name=self.WHAT,
-                                     seconds=f"{timeout_s:.0f}"),
-                            self.LOOK)
+            raise self.Down(
+                Sentence("%(name)s was busy for %(seconds)s s.", name=self.WHAT, seconds=f"{timeout_s:.0f}"), self.LOOK
+            )
         try:
             patient = self._patient
             if patient is None:
@@ -174,8 +174,10 @@ class WorkerProcess:
             message = {"id": number, "verb": verb, "at": boot_time_s(), "within_s": timeout_s, "arguments": arguments}
             line = json.dumps(message).encode() + b"\n"
             if len(line) > LONGEST_LINE:
-                raise RequestRefused(Sentence("The request is too large. %(name)s did not receive it.", name=self.NAME),
-                                     Sentence("Request less at a time."))
+                raise RequestRefused(
+                    Sentence("The request is too large. %(name)s did not receive it.", name=self.NAME),
+                    Sentence("Request less at a time."),
+                )
             try:
                 patient.settimeout(timeout_s)
                 patient.sendall(line)
@@ -185,9 +187,12 @@ class WorkerProcess:
                 patient.close()
                 raise self.Down(Sentence("%(name)s sent an invalid answer.", name=self.NAME), RESTARTS) from None
             except TimeoutError:
-                raise self.Down(Sentence("%(name)s did not answer within %(seconds)s s.", name=self.WHAT,
-                                         seconds=f"{timeout_s:.0f}"),
-                                self.LOOK) from None
+                raise self.Down(
+                    Sentence(
+                        "%(name)s did not answer within %(seconds)s s.", name=self.WHAT, seconds=f"{timeout_s:.0f}"
+                    ),
+                    self.LOOK,
+                ) from None
             except OSError:
                 self._patient = None  # the stream is out of step
                 patient.close()

@@ -74,9 +74,14 @@ class Etcd:
         # The owner keeps the key when its lease is replaced. An up-to-date key is not rewritten.
         taken = {"compare": [absent], "success": [put], "failure": [look]}
         renewed = {"compare": [mine], "success": [put], "failure": [{"request_txn": taken}]}
-        reply = self._ask("/v3/kv/txn", {
-            "compare": [mine, leased], "success": [look], "failure": [{"request_txn": renewed}],
-        })  # fmt: skip
+        reply = self._ask(
+            "/v3/kv/txn",
+            {
+                "compare": [mine, leased],
+                "success": [look],
+                "failure": [{"request_txn": renewed}],
+            },
+        )
         for _ in range(3):  # either a nested transaction succeeded, or the innermost shows the other owner
             if reply.get("succeeded") is True:
                 return True
@@ -183,8 +188,9 @@ class Etcd:
         try:
             context = self.context()
         except OSError as error:
-            raise NoAnswer(Sentence("this gateway's certificates cannot be used (%(error)s)",
-                                    error=_error_text(error))) from None
+            raise NoAnswer(
+                Sentence("this gateway's certificates cannot be used (%(error)s)", error=_error_text(error))
+            ) from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
         except TimeoutError:
@@ -197,8 +203,9 @@ class Etcd:
         except BaseException as error:
             plain.close()
             if isinstance(error, ssl.SSLCertVerificationError):
-                raise NoAnswer(Sentence("the TLS certificate was rejected (%(detail)s)",
-                                        detail=error.verify_message)) from None
+                raise NoAnswer(
+                    Sentence("the TLS certificate was rejected (%(detail)s)", detail=error.verify_message)
+                ) from None
             if isinstance(error, TimeoutError):
                 raise NoAnswer(Sentence("the operation timed out")) from None
             if isinstance(error, OSError):

@@ -70,19 +70,27 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def alarms(self) -> Iterator[Alarm]:
         if self._client.answers is True or boot_time_s() - self._client.since < AWAY_ALARM_S:
             return
-        harm = (Sentence("If the gateways lose contact now, neither serves guests.")
-                if self._stated.required
-                else Sentence("If the gateways lose all contact now, both serve (split-brain)."))
-        yield Alarm("arbiter", "critical" if self._stated.required else "warning",
-                    Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._why_not(), harm=harm),
-                    self._remedy())
+        harm = (
+            Sentence("If the gateways lose contact now, neither serves guests.")
+            if self._stated.required
+            else Sentence("If the gateways lose all contact now, both serve (split-brain).")
+        )
+        yield Alarm(
+            "arbiter",
+            "critical" if self._stated.required else "warning",
+            Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._why_not(), harm=harm),
+            self._remedy(),
+        )
 
     def preflight(self) -> Iterator[Finding]:
         """Does it answer this gateway?"""
         if self._client.answers is not True:
-            yield Finding("arbiter",
-                          Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._why_not()),
-                          self._remedy(), blocking=False)  # fmt: skip
+            yield Finding(
+                "arbiter",
+                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._why_not()),
+                self._remedy(),
+                blocking=False,
+            )
 
     def _why_not(self) -> str:
         if self._client.answers is True:

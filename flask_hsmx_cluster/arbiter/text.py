@@ -16,11 +16,13 @@ def describe(status: dict[str, Any]) -> Row | None:
         return None
     name, since, peer = _("Arbiter"), words.duration(arbiter["since_s"]), (status["peer"] or {}).get("name", "")
     if arbiter["word"] == "granted":
-        return Row("warn", name,
-                   _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer))
+        return Row(
+            "warn", name, _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer)
+        )
     if arbiter["word"] == "denied":
-        text = _("No heartbeats arrive from %(peer)s. The arbiter lets %(peer)s serve instead of this gateway.",
-                 peer=peer)
+        text = _(
+            "No heartbeats arrive from %(peer)s. The arbiter lets %(peer)s serve instead of this gateway.", peer=peer
+        )
         return Row("warn", name, text)
     if arbiter["answers"]:
         return Row("ok", name, _("reachable for %(since)s; it is used only if the gateways lose contact.", since=since))

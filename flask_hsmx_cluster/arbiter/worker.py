@@ -66,9 +66,11 @@ class ArbiterWorker:
             self._etcd = etcd
             etcd.context()
         except OSError as error:
-            problem = ConfigError(f"The certificates for the arbiter cannot be used: {cause_of(error)}.",
-                                  "Check HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY. The agent's user must be able "
-                                  "to read the files.")
+            problem = ConfigError(
+                f"The certificates for the arbiter cannot be used: {cause_of(error)}.",
+                "Check HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY. The agent's user must be able "
+                "to read the files.",
+            )
             answer = {"ok": False, "error": problem.as_dict()}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}

@@ -21,7 +21,20 @@ from . import agent, operate
 from .base import cluster
 
 __all__ = [
-    "agent", "cluster", "files_cli", "firewall_cli", "history_cli", "installation_cli", "networks_cli", "notify_cli",
-    "operate", "pppoe_cli", "quarantine_cli", "rehearsal_cli", "renewal_cli", "replication_cli", "services_cli",
+    "agent",
+    "cluster",
+    "files_cli",
+    "firewall_cli",
+    "history_cli",
+    "installation_cli",
+    "networks_cli",
+    "notify_cli",
+    "operate",
+    "pppoe_cli",
+    "quarantine_cli",
+    "rehearsal_cli",
+    "renewal_cli",
+    "replication_cli",
+    "services_cli",
     "settings_cli",
-]  # fmt: skip
+]

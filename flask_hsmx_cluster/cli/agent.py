@@ -45,9 +45,12 @@ def _agent(context: click.Context) -> None:
         run_agent()
 
 
-@click.option("--within-s", type=Time("s"),
-              help="How long the other gateway waits before it takes over: "
-                   "{minimum} to {maximum} (default: {default}).".format_map(RESTART_TIME.schema))
+@click.option(
+    "--within-s",
+    type=Time("s"),
+    help="How long the other gateway waits before it takes over: "
+    "{minimum} to {maximum} (default: {default}).".format_map(RESTART_TIME.schema),
+)
 def _restart(within_s: int | None, as_json: bool) -> None:
     """Restart the agent without a failover.
 
@@ -65,13 +68,20 @@ def _restart(within_s: int | None, as_json: bool) -> None:
         if node is not None and node["agent_up_s"] < took_s:
             break
         if took_s > within_s + FIRST_ANSWER_S:
-            raise AgentUnavailable(f"The agent stopped and did not come back within {within_s:.0f} s.",
-                                   "The service manager must restart it: check `systemctl status hsmx-cluster-agent`. "
-                                   "If this gateway was active, the other gateway has taken over.")
+            raise AgentUnavailable(
+                f"The agent stopped and did not come back within {within_s:.0f} s.",
+                "The service manager must restart it: check `systemctl status hsmx-cluster-agent`. "
+                "If this gateway was active, the other gateway has taken over.",
+            )
     if as_json:
         return print_json({"took_s": round(took_s, 2), "role": node["role"]})
-    return say(_("The agent is back after %(time)s. This gateway is %(role)s.",
-                 time=words.milliseconds(took_s * 1000), role=words.role(node["role"])))
+    return say(
+        _(
+            "The agent is back after %(time)s. This gateway is %(role)s.",
+            time=words.milliseconds(took_s * 1000),
+            role=words.role(node["role"]),
+        )
+    )
 
 
 command(_restart, _agent)
@@ -92,8 +102,10 @@ def demand_directory(state_dir: Path) -> None:
         state_dir.mkdir(mode=0o750, parents=True, exist_ok=True)
         os.close(os.open(state_dir / "agent.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     except OSError as error:
-        raise ConfigError(f"The agent cannot write {error.filename}: {error.strerror}.",
-                          f"The agent's user must own that directory: chown -R USER {state_dir}") from None
+        raise ConfigError(
+            f"The agent cannot write {error.filename}: {error.strerror}.",
+            f"The agent's user must own that directory: chown -R USER {state_dir}",
+        ) from None
 
 
 def run_agent() -> NoReturn:

@@ -46,9 +46,13 @@ def _load(load: Callable[[], Flask]) -> Flask:
         cause: BaseException = error.__context__ or error
     except Exception as error:
         cause = error
-    lines = [line for line in extract_tb(cause.__traceback__)
-             if Path(line.filename).exists() and "site-packages" not in line.filename
-             and line.filename not in (__file__, entry_point.__file__)]
+    lines = [
+        line
+        for line in extract_tb(cause.__traceback__)
+        if Path(line.filename).exists()
+        and "site-packages" not in line.filename
+        and line.filename not in (__file__, entry_point.__file__)
+    ]
     where = f" ({lines[-1].filename}, line {lines[-1].lineno})" if lines else ""
     raise ConfigError(
         f"The app cannot be loaded: {type(cause).__name__}: {str(cause).rstrip('.'):.300}{where}.",
@@ -222,8 +226,10 @@ def print_differences(found: Json) -> None:
 
 def print_unconfirmed(waiting: Json | None) -> None:
     if waiting:
-        say(f"The former settings return in {waiting['left_s']:.0f} s unless you run, on either gateway: "
-            "flask cluster settings confirm")
+        say(
+            f"The former settings return in {waiting['left_s']:.0f} s unless you run, on either gateway: "
+            "flask cluster settings confirm"
+        )
         if not waiting["on_both"]:
             say("Only this gateway can undo the change: the other gateway is unreachable or runs an older version.")
 

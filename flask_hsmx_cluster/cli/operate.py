@@ -28,25 +28,51 @@ from .base import Time, Typed, call, checked, command, ends, int_range, login_na
 
 
 @command
-@click.option("--virtual-ip", "virtual_ips", multiple=True, required=True,
-              type=Typed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
-              help="Address that is always on the active gateway. Give one or two.")
+@click.option(
+    "--virtual-ip",
+    "virtual_ips",
+    multiple=True,
+    required=True,
+    type=Typed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
+    help="Address that is always on the active gateway. Give one or two.",
+)
 @ends
 @click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
-@click.option("--ping-pongs", type=int, default=settings.PING_PONGS[1], show_default=True,
-              help="Failed probes on each link before a failover.")
+@click.option(
+    "--ping-pongs",
+    type=int,
+    default=settings.PING_PONGS[1],
+    show_default=True,
+    help="Failed probes on each link before a failover.",
+)
 @click.option("--lease-s", type=Time("s"), default=settings.LEASE_S[1], show_default=True)
-@click.option("--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True,
-              help="Start-up delay.")
+@click.option(
+    "--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True, help="Start-up delay."
+)
 @click.option("--announce-refresh-s", type=Time("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
-@click.option("--stale-wait", type=Typed("SECONDS|never", parsing.stale_wait), default=str(settings.STALE_WAIT_S[1]),
-              show_default=True, help="Extra wait of a gateway that starts alone if its data may be outdated.")
-@click.option("--reference", "references", multiple=True,
-              type=Typed("ADDRESS", lambda text: str(fields.reference(text))),
-              help="Address that a healthy gateway can reach. Give up to four.")
+@click.option(
+    "--stale-wait",
+    type=Typed("SECONDS|never", parsing.stale_wait),
+    default=str(settings.STALE_WAIT_S[1]),
+    show_default=True,
+    help="Extra wait of a gateway that starts alone if its data may be outdated.",
+)
+@click.option(
+    "--reference",
+    "references",
+    multiple=True,
+    type=Typed("ADDRESS", lambda text: str(fields.reference(text))),
+    help="Address that a healthy gateway can reach. Give up to four.",
+)
 def create(
-    virtual_ips: tuple[Json, ...], sync: Json, backup: Json | None, service: Json | None,
-    references: tuple[str, ...], stale_wait: int | None, as_json: bool, **numbers: int,
+    virtual_ips: tuple[Json, ...],
+    sync: Json,
+    backup: Json | None,
+    service: Json | None,
+    references: tuple[str, ...],
+    stale_wait: int | None,
+    as_json: bool,
+    **numbers: int,
 ) -> None:
     """Create a cluster and print a pairing code."""
     node = call("status")["node"]
@@ -84,9 +110,7 @@ def _print_code(answer: Json, address: str) -> None:
 @click.argument("address", type=Typed("ADDRESS[:PORT]", fields.peer))
 @click.argument("code", default="-")
 @ends
-def join(
-    address: str, code: str, sync: Json, backup: Json | None, service: Json | None, as_json: bool
-) -> None:
+def join(address: str, code: str, sync: Json, backup: Json | None, service: Json | None, as_json: bool) -> None:
     """Join the cluster of another gateway.
 
     ADDRESS is that gateway's address, and CODE its pairing code. Without CODE, the code is read from standard input,
@@ -106,8 +130,11 @@ def join(
 
 
 @command
-@click.option("--force", is_flag=True,
-              help="Leave even if the other gateway is unreachable. If it is off, no gateway serves any more.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Leave even if the other gateway is unreachable. If it is off, no gateway serves any more.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def leave(force: bool, yes: bool, as_json: bool) -> None:
     """Take this gateway out of the cluster.
@@ -195,9 +222,17 @@ def _print_cluster(found: Json) -> None:
     for vip in found["virtual_ips"]:
         say(f"  {vip['address']} on {vip['port']}: {vip['text'] or words.reading(vip['reading'])}")
     for path in found["paths"]:
-        details = ", ".join(filter(None, (
-            f"last heartbeat {words.milliseconds(path['heard_ms'])} ago",
-            f"round trip {words.milliseconds(path['rtt_ms'])}", f"loss {path['loss_percent']:.0f} %", path["why"])))
+        details = ", ".join(
+            filter(
+                None,
+                (
+                    f"last heartbeat {words.milliseconds(path['heard_ms'])} ago",
+                    f"round trip {words.milliseconds(path['rtt_ms'])}",
+                    f"loss {path['loss_percent']:.0f} %",
+                    path["why"],
+                ),
+            )
+        )
         say(f"  {path['name']}: {words.path_state(path['state'])} ({details})")
     if (arbiter := arbiter_words.describe(found)) is not None:
         say(f"{arbiter.sign} {arbiter.name}: {arbiter.text}")
@@ -263,8 +298,13 @@ def take_over(by: str, yes: bool, as_json: bool) -> None:
 
 @command
 @click.argument("switch", type=click.Choice(["on", "off"]))
-@click.option("--duration-s", type=Time("s", int_range(MAINTENANCE_TIME)), default=MAINTENANCE_TIME.schema["default"],
-              show_default=True, help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema))
+@click.option(
+    "--duration-s",
+    type=Time("s", int_range(MAINTENANCE_TIME)),
+    default=MAINTENANCE_TIME.schema["default"],
+    show_default=True,
+    help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema),
+)
 def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
     """Switch maintenance on or off.
 

@@ -83,12 +83,18 @@ class Active:
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
             core.takeover.hand_over(GRANTED_WORDS[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
-            reason = (tables.why_not_ready(handover.motive, beat.causes, frozenset(core.health.causes), beat.listening,
-                                           beat.maintenance, beat.role, any(port.carrier for port in beat.ports))
-                      or Sentence("it refused"))
-            self.end_handover(False,
-                              Sentence("%(peer)s cannot take over: %(reason)s",
-                                       peer=core.plan.peer_name, reason=reason))
+            reason = tables.why_not_ready(
+                handover.motive,
+                beat.causes,
+                frozenset(core.health.causes),
+                beat.listening,
+                beat.maintenance,
+                beat.role,
+                any(port.carrier for port in beat.ports),
+            ) or Sentence("it refused")
+            self.end_handover(
+                False, Sentence("%(peer)s cannot take over: %(reason)s", peer=core.plan.peer_name, reason=reason)
+            )
         elif beat.kind is MessageType.BYE:
             core.peer_lost = True
             core.served_since = core.now
@@ -120,9 +126,12 @@ class Active:
         ):
             core.peer_lost = True
             core.served_since = core.now
-            core.note("peer_lost", "warning",
-                      Sentence("Heartbeats from %(peer)s have stopped", peer=core.plan.peer_name),
-                      (core.silence_words(), *core.arbiter.in_words()))
+            core.note(
+                "peer_lost",
+                "warning",
+                Sentence("Heartbeats from %(peer)s have stopped", peer=core.plan.peer_name),
+                (core.silence_words(), *core.arbiter.in_words()),
+            )
 
     def renew_before_beat(self) -> None:
         """Renew with the regular heartbeat, so that the peer always knows when the lease ends.
@@ -161,9 +170,11 @@ class Active:
             return  # that step has its own timeout
         most_s = MAX_HANDOVER_S + (MAX_YIELD_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
-            text = (Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)
-                    if handover.motive is HandoverReason.RESTART
-                    else Sentence("%(peer)s did not take over in time", peer=core.plan.peer_name))
+            text = (
+                Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)
+                if handover.motive is HandoverReason.RESTART
+                else Sentence("%(peer)s did not take over in time", peer=core.plan.peer_name)
+            )
             self.end_handover(False, text)
         elif not core.restart.agreed:
             core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
@@ -176,9 +187,12 @@ class Active:
         if ok or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
             self._grant(handover)
         else:
-            self.end_handover(False,
-                              Sentence("%(peer)s has not confirmed the last writes: %(text)s",
-                                       peer=self.core.plan.peer_name, text=text))
+            self.end_handover(
+                False,
+                Sentence(
+                    "%(peer)s has not confirmed the last writes: %(text)s", peer=self.core.plan.peer_name, text=text
+                ),
+            )
 
     def _grant(self, handover: Handover) -> None:
         """Release the addresses, then send the grant, so that two gateways never hold one address."""
@@ -192,10 +206,15 @@ class Active:
             core.preference.granted()
         else:
             core.damping.release(causes)
-        core.step_down(GRANTED_WORDS[handover.motive], Phase.FOLLOWING,
-                       evidence=(Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
-                                 *((tables.in_words(causes, core.plan),) if causes else ())),
-                       keep_handover=True)
+        core.step_down(
+            GRANTED_WORDS[handover.motive],
+            Phase.FOLLOWING,
+            evidence=(
+                Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
+                *((tables.in_words(causes, core.plan),) if causes else ()),
+            ),
+            keep_handover=True,
+        )
         core.passive.yield_until = core.now + YIELD_S
         core.do(Send(MessageType.GRANT, motive=handover.motive))
 
@@ -272,39 +291,65 @@ class Active:
         core = self.core
         mine = Standing(core.served(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node)
         theirs = Standing.of(beat, core.plan.peer)
-        evidence = (Sentence("terms: %(term)s on this gateway, %(theirs)s on %(peer)s", theirs=beat.term,
-                             peer=core.plan.peer_name, term=core.term),
-                    Sentence("served guests in the meantime: this gateway %(served)s, %(peer)s %(theirs)s",
-                             served=Sentence("yes") if mine.served else Sentence("no"), peer=core.plan.peer_name,
-                             theirs=Sentence("yes") if theirs.served else Sentence("no")))
+        evidence = (
+            Sentence(
+                "terms: %(term)s on this gateway, %(theirs)s on %(peer)s",
+                theirs=beat.term,
+                peer=core.plan.peer_name,
+                term=core.term,
+            ),
+            Sentence(
+                "served guests in the meantime: this gateway %(served)s, %(peer)s %(theirs)s",
+                served=Sentence("yes") if mine.served else Sentence("no"),
+                peer=core.plan.peer_name,
+                theirs=Sentence("yes") if theirs.served else Sentence("no"),
+            ),
+        )
         if tables.both_active_winner(mine, theirs) == core.plan.node:
             if core.now - self._both_noted > 1.0:
-                core.note("both_active", "critical",
-                          Sentence("Both gateways were active (split-brain). This gateway stays active"), evidence)
+                core.note(
+                    "both_active",
+                    "critical",
+                    Sentence("Both gateways were active (split-brain). This gateway stays active"),
+                    evidence,
+                )
                 core.do(Announce())
                 self.announce_at = [core.now + delay for delay in ANNOUNCE_AGAIN_S]
             self._both_noted = core.now
             core.send(MessageType.BEAT)
         else:
-            core.step_down(Sentence("both gateways were active (split-brain), and %(peer)s had priority",
-                                    peer=core.plan.peer_name),
-                           Phase.FOLLOWING, evidence)
+            core.step_down(
+                Sentence(
+                    "both gateways were active (split-brain), and %(peer)s had priority", peer=core.plan.peer_name
+                ),
+                Phase.FOLLOWING,
+                evidence,
+            )
 
     def peer_holds_too(self, port: PortEvidence) -> None:
         """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
-            core.step_down(Sentence("%(peer)s still answered on %(port)s after an unconfirmed takeover",
-                                    peer=core.plan.peer_name, port=port.port),
-                           Phase.HOLDING)
+            core.step_down(
+                Sentence(
+                    "%(peer)s still answered on %(port)s after an unconfirmed takeover",
+                    peer=core.plan.peer_name,
+                    port=port.port,
+                ),
+                Phase.HOLDING,
+            )
             core.passive.begin_hold()
         elif core.now - core.since > core.plan.timing.interval_s and (
             core.now - port.conflict_announced_at >= DOUBLE_ANNOUNCE_S
         ):
             port.conflict_announced_at = core.now
-            core.note("double", "critical",
-                      Sentence("%(peer)s also answers for the virtual IP on %(port)s", peer=core.plan.peer_name,
-                               port=port.port))
+            core.note(
+                "double",
+                "critical",
+                Sentence(
+                    "%(peer)s also answers for the virtual IP on %(port)s", peer=core.plan.peer_name, port=port.port
+                ),
+            )
             core.do(Announce())
 
     def failover(self, event: FailoverRequested) -> None:
@@ -312,26 +357,34 @@ class Active:
         if core.role is not Role.ACTIVE:
             core.do(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
         elif not core.peer_up():  # a late heartbeat is no reason to refuse: the offer has its own timeout
-            core.do(HandoverEnded(False,
-                                  Sentence("%(peer)s does not answer",
-                                           peer=core.plan.peer_name or Sentence("The other gateway")),
-                                  0.0))
+            core.do(
+                HandoverEnded(
+                    False,
+                    Sentence("%(peer)s does not answer", peer=core.plan.peer_name or Sentence("The other gateway")),
+                    0.0,
+                )
+            )
         elif self.handover is not None:
             core.do(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
         elif core.renewed_at is None:
-            core.do(HandoverEnded(False,
-                                  Sentence("This gateway has just become active and is still adding the virtual IPs"),
-                                  0.0))
+            core.do(
+                HandoverEnded(
+                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
+                )
+            )
         elif (
             event.motive is not HandoverReason.STOP
             and (dead := core.lan.peer_dead_ports())
             and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
         ):
-            why = Sentence("guests could not reach it on %(dead)s, where other hosts are seen but it is not",
-                           dead=", ".join(dead))
-            core.do(HandoverEnded(False,
-                                  Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why),
-                                  0.0))
+            why = Sentence(
+                "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
+            )
+            core.do(
+                HandoverEnded(
+                    False, Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why), 0.0
+                )
+            )
         else:
             self.begin_handover(event.motive)
 
@@ -357,8 +410,9 @@ class Active:
         core = self.core
         if core.role is Role.ACTIVE:
             core.health.report(REFUSED, True, core.now)
-            core.step_down(Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason),
-                           Phase.WAITING)
+            core.step_down(
+                Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason), Phase.WAITING
+            )
             core.passive.wait_until = core.now + YIELD_S
             # By then the peer has noticed, and has claimed if it can.
             core.passive.yield_until = core.now + YIELD_S + 4 * core.plan.timing.interval_s

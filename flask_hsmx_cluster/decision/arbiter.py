@@ -173,17 +173,22 @@ class Arbiter:
             return
         allowed = self.consents()
         if self.word is ArbiterReply.DENIED and allowed is False:
-            core.step_down(Sentence("the arbiter chose %(peer)s", peer=core.plan.peer_name), Phase.WAITING,
-                           (core.silence_words(), *self.in_words()))
+            core.step_down(
+                Sentence("the arbiter chose %(peer)s", peer=core.plan.peer_name),
+                Phase.WAITING,
+                (core.silence_words(), *self.in_words()),
+            )
         elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
             self.give_up()
 
     def give_up(self) -> None:
         """Stop serving for want of a proof."""
         unproven = Sentence("no confirmation for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
-        self.core.step_down(Sentence("neither %(peer)s nor the arbiter confirmed its role",
-                                     peer=self.core.plan.peer_name),
-                            Phase.WAITING, (self.core.silence_words(), unproven, *self.in_words()))
+        self.core.step_down(
+            Sentence("neither %(peer)s nor the arbiter confirmed its role", peer=self.core.plan.peer_name),
+            Phase.WAITING,
+            (self.core.silence_words(), unproven, *self.in_words()),
+        )
 
     def _unproven_s(self) -> float:
         return self.core.now - self._proven_at()
@@ -213,9 +218,14 @@ class Arbiter:
         core = self.core
         granted = self.word is ArbiterReply.GRANTED
         goes_on = granted or self.use is not ArbiterUse.REQUIRED
-        core.note("arbiter", "info" if granted else "warning",
-                  Sentence("The arbiter answers again") if granted else Sentence("The arbiter has stopped answering"),
-                  (core.silence_words(),
-                   Sentence("this gateway stays active")
-                   if goes_on
-                   else Sentence("this gateway will soon have to stop serving")))
+        core.note(
+            "arbiter",
+            "info" if granted else "warning",
+            Sentence("The arbiter answers again") if granted else Sentence("The arbiter has stopped answering"),
+            (
+                core.silence_words(),
+                Sentence("this gateway stays active")
+                if goes_on
+                else Sentence("this gateway will soon have to stop serving"),
+            ),
+        )

@@ -113,8 +113,9 @@ class Bound:
 
 def message(site: Site, times: int = 1) -> Step:
     one_s = site.message_s + site.late_s
-    return Step("message" if times == 1 else f"{times} messages", "each: transit time plus processing time",
-                times * one_s)
+    return Step(
+        "message" if times == 1 else f"{times} messages", "each: transit time plus processing time", times * one_s
+    )
 
 
 def said_again(offered: bool) -> Step:
@@ -225,10 +226,17 @@ def _agent_dead(site: Site) -> Bound:
 def _agent_thawed(site: Site) -> Bound:
     """The thawed gateway releases and listens. Its peer hears it again and waits."""
     timing = site.timing
-    none = (unanswered(site),
-            Step("listening again", "the longer of half a lease and 3 heartbeats",
-                 max(timing.lease_s / 2, 3 * timing.interval_s)),
-            heartbeats(site, 4, "peer discovery"), message(site, 2), *ready(site))
+    none = (
+        unanswered(site),
+        Step(
+            "listening again",
+            "the longer of half a lease and 3 heartbeats",
+            max(timing.lease_s / 2, 3 * timing.interval_s),
+        ),
+        heartbeats(site, 4, "peer discovery"),
+        message(site, 2),
+        *ready(site),
+    )
     return Bound(Fault.AGENT_THAWED, (), none)
 
 
@@ -270,8 +278,12 @@ def _nothing(fault: Fault) -> Callable[[Site], Bound]:
 
 
 def _boot_together(site: Site) -> Bound:
-    none = (Step("listening", "start-up delay", site.timing.boot_hold_s), heartbeats(site, 4, "peer discovery"),
-            message(site, 2), *ready(site))
+    none = (
+        Step("listening", "start-up delay", site.timing.boot_hold_s),
+        heartbeats(site, 4, "peer discovery"),
+        message(site, 2),
+        *ready(site),
+    )
     return Bound(Fault.BOOT_TOGETHER, (message(site, 2),), none)
 
 
@@ -281,11 +293,12 @@ def _boot_alone(site: Site) -> Bound:
     again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
         timing.interval_s, PROBE_INTERVAL_S
     )
-    none = (Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen",
-                 listen_s),
-            Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat",
-                 again_s),
-            probing(site), *ready(site))
+    none = (
+        Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
+        Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
+        probing(site),
+        *ready(site),
+    )
     return Bound(Fault.BOOT_ALONE, (), none)
 
 
@@ -332,10 +345,18 @@ BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
 
 
 #: A gateway claims because it hears nothing, and asks an arbiter first.
-_CLAIMED_UNHEARD = frozenset({
-    Fault.POWER_OFF, Fault.POWER_OFF_DIRECT, Fault.POWER_BLINK, Fault.POWER_OFF_AFTER_STALL, Fault.AGENT_DEAD,
-    Fault.AGENT_THAWED, Fault.PAUSE, Fault.BOOT_ALONE,
-})  # fmt: skip
+_CLAIMED_UNHEARD = frozenset(
+    {
+        Fault.POWER_OFF,
+        Fault.POWER_OFF_DIRECT,
+        Fault.POWER_BLINK,
+        Fault.POWER_OFF_AFTER_STALL,
+        Fault.AGENT_DEAD,
+        Fault.AGENT_THAWED,
+        Fault.PAUSE,
+        Fault.BOOT_ALONE,
+    }
+)
 
 
 def bound(fault: Fault, site: Site) -> Bound:

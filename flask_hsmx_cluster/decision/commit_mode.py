@@ -81,9 +81,11 @@ class DatabaseState:
             if self._lost_since is None:
                 self._lost_since = core.now
             if self.synchronous and core.now - self._lost_since >= DEGRADE_AFTER_S:
-                self._degrade(Sentence("its database is too slow")
-                              if event.streaming
-                              else Sentence("its database is not replicating"))
+                self._degrade(
+                    Sentence("its database is too slow")
+                    if event.streaming
+                    else Sentence("its database is not replicating")
+                )
 
     def confirms(self) -> bool:
         """Return whether commits wait for the peer and will continue to."""
@@ -101,11 +103,19 @@ class DatabaseState:
         self.synchronous = on
         if on:
             since, self.degraded_since = self.degraded_since, None
-            core.note("synchronous", "info", Sentence("Every write is confirmed by both gateways"),
-                      ()
-                      if since is None
-                      else (Sentence("writes were confirmed by this gateway only for %(seconds)s s",
-                                     seconds=f"{core.now - since:.0f}"),))
+            core.note(
+                "synchronous",
+                "info",
+                Sentence("Every write is confirmed by both gateways"),
+                ()
+                if since is None
+                else (
+                    Sentence(
+                        "writes were confirmed by this gateway only for %(seconds)s s",
+                        seconds=f"{core.now - since:.0f}",
+                    ),
+                ),
+            )
 
     def _degrade(self, why: str) -> None:
         core = self.core
@@ -113,11 +123,12 @@ class DatabaseState:
             return
         if self.degraded_since is None:
             self.degraded_since = core.now
-            core.note("degraded", "critical",
-                      Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=core.plan.peer_name,
-                               why=why),
-                      (Sentence("term %(term)s", term=core.term),
-                       Sentence("new writes are stored on this gateway only")))
+            core.note(
+                "degraded",
+                "critical",
+                Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=core.plan.peer_name, why=why),
+                (Sentence("term %(term)s", term=core.term), Sentence("new writes are stored on this gateway only")),
+            )
             core.send(MessageType.BEAT)
         if self._consent_until == NEVER:
             self._consent_until = core.now + MAX_CONSENT_S

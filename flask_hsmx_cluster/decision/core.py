@@ -246,8 +246,18 @@ class Core:
         handover_at = handover.next_at if handover else NEVER
         arbiter_at = self.arbiter.deadline() if self.arbiter.use else NEVER
         data_at = self.data.deadline() if self.plan.data else NEVER
-        return max(self.now, min(self._next_beat, role.deadline(), handover_at, arbiter_at, data_at,
-                                 self.takeover.timeout_at, self.restart.timeout_at))  # fmt: skip
+        return max(
+            self.now,
+            min(
+                self._next_beat,
+                role.deadline(),
+                handover_at,
+                arbiter_at,
+                data_at,
+                self.takeover.timeout_at,
+                self.restart.timeout_at,
+            ),
+        )
 
     def ran_late(self, gap_s: float, now: float) -> list[Effect]:
         """Distrust all timers and listen again after the loop was frozen, starved or suspended.
@@ -260,8 +270,12 @@ class Core:
         timing = self.plan.timing
         self.passive.probing = self.passive.hold = self.passive.granted = None
         self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
-        self.note("late", "warning", Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
-                  (Sentence("the agent resets its timers and waits for heartbeats before it acts"),))
+        self.note(
+            "late",
+            "warning",
+            Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
+            (Sentence("the agent resets its timers and waits for heartbeats before it acts"),),
+        )
         if self.role is Role.ACTIVE:
             if self.renewed_at is None or self.lapsed(now):
                 self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
@@ -309,7 +323,10 @@ class Core:
     def _report(self, port: PortEvidence, facts: PortFacts | None, holds: bool) -> PortReport:
         passive, heard_at = self.role is Role.PASSIVE, port.peer_heard_at
         return PortReport(
-            facts.mac if facts else bytes(6), port.carrier, holds, port.strangers(self.now),
+            facts.mac if facts else bytes(6),
+            port.carrier,
+            holds,
+            port.strangers(self.now),
             peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
             unseen=passive and self.passive.unseen(port),
             answered=passive and (port.answered_at or -NEVER) >= self.since,
@@ -347,9 +364,13 @@ class Core:
             self.reset_probe_counts()
         if self.peer_lost:
             self.peer_lost = False
-            self.note("peer_back", "info",
-                      Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=self.plan.peer_name,
-                               path=event.path))
+            self.note(
+                "peer_back",
+                "info",
+                Sentence(
+                    "Heartbeats from %(peer)s arrive again on %(path)s", peer=self.plan.peer_name, path=event.path
+                ),
+            )
             if self.role is Role.ACTIVE:
                 self.do(Announce())  # every regained contact is announced (keepalived #166)
         if self.restart.heard(beat):
@@ -383,10 +404,18 @@ class Core:
     def _clone_heard(self, event: events.CloneHeard) -> None:
         first, self._clone_at = not self.clone_near(), self.now
         if first:
-            self.note("clone_alive", "critical", Sentence("Another machine with this gateway's identity is running"),
-                      (Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
-                       Sentence("this gateway does not take over while the clone is running; if it is already active, "
-                                "it stays active")))
+            self.note(
+                "clone_alive",
+                "critical",
+                Sentence("Another machine with this gateway's identity is running"),
+                (
+                    Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
+                    Sentence(
+                        "this gateway does not take over while the clone is running; if it is already active, "
+                        "it stays active"
+                    ),
+                ),
+            )
 
     def clone_near(self) -> bool:
         """Return whether a clone was recently proven alive. It could claim at the same time."""
@@ -395,8 +424,9 @@ class Core:
     def _maintenance_set(self, event: events.MaintenanceSet) -> None:
         if self.maintenance != event.on:
             self.maintenance = event.on
-            self.note("maintenance", "info",
-                      Sentence("Maintenance started") if event.on else Sentence("Maintenance ended"))
+            self.note(
+                "maintenance", "info", Sentence("Maintenance started") if event.on else Sentence("Maintenance ended")
+            )
             self.send(MessageType.BEAT)
 
     # Used by the roles ----------------------------------------------------------------------------------
@@ -415,8 +445,12 @@ class Core:
         self.passive.peer_passive_since = None
         self.passive.next_probe = self.now
         self.reset_probe_counts()
-        self.note("passive", "warning" if not keep_handover else "info", Sentence("Became passive: %(why)s", why=why),
-                  evidence)
+        self.note(
+            "passive",
+            "warning" if not keep_handover else "info",
+            Sentence("Became passive: %(why)s", why=why),
+            evidence,
+        )
         if not keep_handover:
             self.send(MessageType.BEAT)
 
@@ -426,8 +460,13 @@ class Core:
             port.reset_probe_count()
 
     def claim(
-        self, why: str, evidence: tuple[str, ...], term: Term | None = None, out_of_hold: bool = False,
-        released: bool = False, motive: HandoverReason | None = None,
+        self,
+        why: str,
+        evidence: tuple[str, ...],
+        term: Term | None = None,
+        out_of_hold: bool = False,
+        released: bool = False,
+        motive: HandoverReason | None = None,
     ) -> None:
         """Become active.
 
@@ -454,15 +493,21 @@ class Core:
         self.send(MessageType.BEAT)
         self.note("active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence)
         if not self.terms.on_disk(term):
-            self.note("term_not_on_disk", "critical",
-                      Sentence("Term %(term)s could not be reserved on disk before the takeover", term=term))
+            self.note(
+                "term_not_on_disk",
+                "critical",
+                Sentence("Term %(term)s could not be reserved on disk before the takeover", term=term),
+            )
         self.terms.watch(term)
 
     def _refuse_claim(self) -> None:
         """Stay passive when the term counter is exhausted: a reused term could override a later one."""
-        self.note("terms_used_up", "critical",
-                  Sentence("This gateway cannot become active: the term counter is exhausted"),
-                  (Sentence("remove both gateways from the cluster and create it again to reset the counter"),))
+        self.note(
+            "terms_used_up",
+            "critical",
+            Sentence("This gateway cannot become active: the term counter is exhausted"),
+            (Sentence("remove both gateways from the cluster and create it again to reset the counter"),),
+        )
         self.phase = Phase.WAITING
         self.passive.probing = self.passive.hold = self.passive.granted = None
         self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_AGAIN_S

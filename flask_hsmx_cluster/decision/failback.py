@@ -69,8 +69,11 @@ class Failback:
         if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
             return Sentence("the roles are still changing")
         if causes := core.lan.peer_causes():
-            return Sentence("%(peer)s is not healthy: %(causes)s", peer=core.plan.peer_name,
-                            causes=tables.in_words(causes, core.plan))
+            return Sentence(
+                "%(peer)s is not healthy: %(causes)s",
+                peer=core.plan.peer_name,
+                causes=tables.in_words(causes, core.plan),
+            )
         if core.plan.data and not (core.data.confirms() if core.plan.synchronous else core.data.caught_up):
             return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
         return ""

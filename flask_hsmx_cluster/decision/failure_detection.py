@@ -102,11 +102,22 @@ class Lan:
                 continue
             del port.unsigned[mac]
             if not port.conflict(core.now):
-                core.note("conflict", "critical",
-                          Sentence("Another device (%(mac)s) uses %(address)s on %(port)s", mac=mac.hex(":"),
-                                   address=address, port=port.port),
-                          (Sentence("the MAC address belongs to neither gateway; it delays no failover, and the active "
-                                    "gateway announces the address again"),))
+                core.note(
+                    "conflict",
+                    "critical",
+                    Sentence(
+                        "Another device (%(mac)s) uses %(address)s on %(port)s",
+                        mac=mac.hex(":"),
+                        address=address,
+                        port=port.port,
+                    ),
+                    (
+                        Sentence(
+                            "the MAC address belongs to neither gateway; it delays no failover, and the active "
+                            "gateway announces the address again"
+                        ),
+                    ),
+                )
             port.conflict_at, port.conflict_mac = core.now, mac
 
     def stranger(self, event: StrangerSeen) -> None:
@@ -208,8 +219,15 @@ class Stalls:
         self.at = core.now
         if silent_s > self.longest_s:
             self.longest_s = silent_s
-            core.note("stall", "warning",
-                      Sentence("%(peer)s's machine stalled for %(ms)s ms", peer=core.plan.peer_name,
-                               ms=f"{silent_s * 1000:.0f}"),
-                      (Sentence("a takeover now requires %(ms)s ms without heartbeats",
-                                ms=f"{self.dead_time_s() * 1000:.0f}"),))
+            core.note(
+                "stall",
+                "warning",
+                Sentence(
+                    "%(peer)s's machine stalled for %(ms)s ms", peer=core.plan.peer_name, ms=f"{silent_s * 1000:.0f}"
+                ),
+                (
+                    Sentence(
+                        "a takeover now requires %(ms)s ms without heartbeats", ms=f"{self.dead_time_s() * 1000:.0f}"
+                    ),
+                ),
+            )

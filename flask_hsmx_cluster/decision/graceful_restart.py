@@ -64,9 +64,11 @@ class Restart:
         elif core.active.handover is not None:
             core.do(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
         elif core.renewed_at is None:
-            core.do(HandoverEnded(False,
-                                  Sentence("This gateway has just become active and is still adding the virtual IPs"),
-                                  0.0))
+            core.do(
+                HandoverEnded(
+                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
+                )
+            )
         elif not core.plan.peer or core.peer_fresh():
             self.within_s = event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
@@ -95,9 +97,12 @@ class Restart:
         if self.timeout_at == NEVER:
             return
         if not event.ok:
-            self.core.note("data_not_kept", "warning",
-                           Sentence("The database refuses writes until this gateway's agent is back"),
-                           (Sentence("the database did not extend the write lease"),))
+            self.core.note(
+                "data_not_kept",
+                "warning",
+                Sentence("The database refuses writes until this gateway's agent is back"),
+                (Sentence("the database did not extend the write lease"),),
+            )
         self._extend()
 
     def _extend(self) -> None:
@@ -113,9 +118,14 @@ class Restart:
         core = self.core
         if not self._extending:
             return
-        core.note("restart", "info",
-                  Sentence("This gateway's agent is restarting. The virtual IPs stay for %(seconds)s s",
-                           seconds=f"{self.within_s:.0f}"))
+        core.note(
+            "restart",
+            "info",
+            Sentence(
+                "This gateway's agent is restarting. The virtual IPs stay for %(seconds)s s",
+                seconds=f"{self.within_s:.0f}",
+            ),
+        )
         self._send_shutdown_notice()
         core.active.end_handover(True, "")
 
@@ -160,9 +170,16 @@ class Restart:
             return False
         core.passive.peer_lease_until = self.peer_until  # the offer's was longer
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
-            core.note("peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
-                      (Sentence("it keeps the virtual IPs for up to %(seconds)s s",
-                                seconds=f"{self.peer_until - core.now:.0f}"),))
+            core.note(
+                "peer_restarts",
+                "info",
+                Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
+                (
+                    Sentence(
+                        "it keeps the virtual IPs for up to %(seconds)s s", seconds=f"{self.peer_until - core.now:.0f}"
+                    ),
+                ),
+            )
             core.passive.probing = None
             core.passive.begin_hold()
         return True

@@ -170,13 +170,23 @@ class Passive:
             core.damping.moved(core.now, grant.causes)
         elif grant.motive is not HandoverReason.PREFERRED:
             core.damping.release(grant.causes)
-        core.claim(tables.granted_in_words(grant, core.plan),
-                   (Sentence("%(peer)s released the virtual IPs and ended term %(term)s", peer=core.plan.peer_name,
-                             term=grant.term),
-                    *((Sentence("its faults: %(causes)s", causes=tables.in_words(grant.causes, core.plan)),)
-                      if grant.causes
-                      else ())),
-                   released=True, motive=grant.motive)
+        core.claim(
+            tables.granted_in_words(grant, core.plan),
+            (
+                Sentence(
+                    "%(peer)s released the virtual IPs and ended term %(term)s",
+                    peer=core.plan.peer_name,
+                    term=grant.term,
+                ),
+                *(
+                    (Sentence("its faults: %(causes)s", causes=tables.in_words(grant.causes, core.plan)),)
+                    if grant.causes
+                    else ()
+                ),
+            ),
+            released=True,
+            motive=grant.motive,
+        )
 
     def _answer_offer(self, beat: Heartbeat) -> None:
         core = self.core
@@ -251,23 +261,37 @@ class Passive:
         theirs = Standing.of(core.peer, core.plan.peer)
         if core.peer.listening:
             if core.now >= self.ask_listener_at and tables.goes_before_a_listener(mine, theirs):
-                self.begin_probing(Sentence("%(peer)s had restarted and was still in its start-up delay",
-                                          peer=core.plan.peer_name),
-                                 sure=True, heard=True)
+                self.begin_probing(
+                    Sentence("%(peer)s had restarted and was still in its start-up delay", peer=core.plan.peer_name),
+                    sure=True,
+                    heard=True,
+                )
             return
         winner = tables.both_passive_winner(mine, theirs)
         assert self.peer_passive_since is not None
         waited_s = core.now - self.peer_passive_since
         if winner == core.plan.node or waited_s > self.patience_s():
-            core.claim(Sentence("both gateways were passive, and it had priority")
-                       if winner == core.plan.node
-                       else Sentence("both gateways were passive, and %(peer)s did not take over within %(seconds)s s",
-                                     peer=core.plan.peer_name, seconds=f"{waited_s:.1f}"),
-                       (Sentence("faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
-                                 causes=tables.in_words(mine.causes, core.plan),
-                                 theirs=tables.in_words(theirs.causes, core.plan)),
-                        Sentence("last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
-                                 term=mine.term, theirs=theirs.term)))
+            core.claim(
+                Sentence("both gateways were passive, and it had priority")
+                if winner == core.plan.node
+                else Sentence(
+                    "both gateways were passive, and %(peer)s did not take over within %(seconds)s s",
+                    peer=core.plan.peer_name,
+                    seconds=f"{waited_s:.1f}",
+                ),
+                (
+                    Sentence(
+                        "faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
+                        causes=tables.in_words(mine.causes, core.plan),
+                        theirs=tables.in_words(theirs.causes, core.plan),
+                    ),
+                    Sentence(
+                        "last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
+                        term=mine.term,
+                        theirs=theirs.term,
+                    ),
+                ),
+            )
 
     def patience_s(self) -> float:
         """Return how long the loser of a tie waits for the winner to claim."""
@@ -336,42 +360,65 @@ class Passive:
                 return
             barred = not consent
         evidence = (
-            *(Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s",
-                       sent=probing.sent, name=name) for name in core.paths),
+            *(
+                Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s", sent=probing.sent, name=name)
+                for name in core.paths
+            ),
             *(self._reading_words(name, reading, probing) for name, reading in readings.items()),
             *((CLONE_WORDS,) if clone else ()),
             *core.arbiter.in_words(),
         )
         if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
-            core.claim(Sentence("%(peer)s did not answer for %(seconds)s s", peer=core.plan.peer_name,
-                                seconds=f"{silent_for:.1f}"),
-                       (*evidence,
-                        Sentence("maintenance, unreachable reference addresses or an unverified interface delay a "
-                                 "takeover by three leases at most")))
+            core.claim(
+                Sentence(
+                    "%(peer)s did not answer for %(seconds)s s", peer=core.plan.peer_name, seconds=f"{silent_for:.1f}"
+                ),
+                (
+                    *evidence,
+                    Sentence(
+                        "maintenance, unreachable reference addresses or an unverified interface delay a "
+                        "takeover by three leases at most"
+                    ),
+                ),
+            )
         elif verdict is Verdict.CLAIM and not barred:
-            core.claim(Sentence("%(peer)s stopped answering (%(reason)s)",
-                                peer=core.plan.peer_name or Sentence("the other gateway"), reason=probing.reason)
-                       if core.plan.peer
-                       else Sentence("it was the only gateway in the cluster"),
-                       evidence)
+            core.claim(
+                Sentence(
+                    "%(peer)s stopped answering (%(reason)s)",
+                    peer=core.plan.peer_name or Sentence("the other gateway"),
+                    reason=probing.reason,
+                )
+                if core.plan.peer
+                else Sentence("it was the only gateway in the cluster"),
+                evidence,
+            )
         elif verdict is Verdict.HOLD:
-            core.note("hold", "warning",
-                      Sentence("Heartbeats from %(peer)s have stopped, but the virtual IP is still in use",
-                               peer=core.plan.peer_name),
-                      evidence)
+            core.note(
+                "hold",
+                "warning",
+                Sentence(
+                    "Heartbeats from %(peer)s have stopped, but the virtual IP is still in use",
+                    peer=core.plan.peer_name,
+                ),
+                evidence,
+            )
             self.begin_hold()
         else:
             if not self.wait_logged:
                 self.wait_logged = True
-                why = (Sentence("a clone of this gateway is running")
-                       if clone
-                       else Sentence("the arbiter does not allow a takeover yet")
-                       if barred
-                       else Sentence("its failure is not confirmed yet"))
-                core.note("wait", "warning",
-                          Sentence("No heartbeats arrive from %(peer)s, but %(why)s", peer=core.plan.peer_name,
-                                   why=why),
-                          evidence)
+                why = (
+                    Sentence("a clone of this gateway is running")
+                    if clone
+                    else Sentence("the arbiter does not allow a takeover yet")
+                    if barred
+                    else Sentence("its failure is not confirmed yet")
+                )
+                core.note(
+                    "wait",
+                    "warning",
+                    Sentence("No heartbeats arrive from %(peer)s, but %(why)s", peer=core.plan.peer_name, why=why),
+                    evidence,
+                )
             core.phase = Phase.WAITING
             self.wait_until = probing.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
             if core.now < core.arbiter.not_before() < self.wait_until:
@@ -391,14 +438,21 @@ class Passive:
         core = self.core
         term, self.adopting = self.adopting, None
         assert term is not None
-        if core.now < core.start.adopt_until and core.arbiter.proven() and not (
-            core.peer
-            and core.peer_at
-            and core.peer_at >= probing.started
-            and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
+        if (
+            core.now < core.start.adopt_until
+            and core.arbiter.proven()
+            and not (
+                core.peer
+                and core.peer_at
+                and core.peer_at >= probing.started
+                and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
+            )
         ):
-            core.claim(Sentence("its agent was restarted while its lease was still valid"),
-                       (Sentence("no other active gateway answered %(sent)s probes", sent=probing.sent),), term)
+            core.claim(
+                Sentence("its agent was restarted while its lease was still valid"),
+                (Sentence("no other active gateway answered %(sent)s probes", sent=probing.sent),),
+                term,
+            )
         else:
             core.takeover.release()
 
@@ -421,8 +475,9 @@ class Passive:
             return
         if core.restart.peer_gone():
             self.hold = None
-            self.begin_probing(Sentence("its links went down and the virtual IP fell silent while its agent was "
-                                      "restarting"))
+            self.begin_probing(
+                Sentence("its links went down and the virtual IP fell silent while its agent was restarting")
+            )
             return
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.clone_near()
@@ -433,8 +488,10 @@ class Passive:
             self.hold = None
             core.claim(
                 FORGEABLE,
-                (Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
-                 *core.arbiter.in_words()),
+                (
+                    Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
+                    *core.arbiter.in_words(),
+                ),
             )  # not out_of_hold: a guest could undo every failover with forged answers
             return
         silent = all(port.unanswered >= questions for port in readable)
@@ -447,16 +504,26 @@ class Passive:
             since = max((port.answered_at or 0.0) for port in readable)
             self.hold = None
             restarted = core.restart.peer_until > hold.since
-            why = (Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
-                   if restarted
-                   else Sentence("%(peer)s's heartbeats stopped and its lease expired", peer=core.plan.peer_name))
-            core.claim(why,
-                       (Sentence("no heartbeat for %(seconds)s s",
-                                 seconds=f"{core.now - (core.peer_at or core.began):.1f}"),
-                        Sentence("%(questions)s probes of the virtual IP unanswered in the last %(ms)s ms",
-                                 questions=questions, ms=f"{(core.now - since) * 1000:.0f}"),
-                        *core.arbiter.in_words()),
-                       out_of_hold=True)
+            why = (
+                Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
+                if restarted
+                else Sentence("%(peer)s's heartbeats stopped and its lease expired", peer=core.plan.peer_name)
+            )
+            core.claim(
+                why,
+                (
+                    Sentence(
+                        "no heartbeat for %(seconds)s s", seconds=f"{core.now - (core.peer_at or core.began):.1f}"
+                    ),
+                    Sentence(
+                        "%(questions)s probes of the virtual IP unanswered in the last %(ms)s ms",
+                        questions=questions,
+                        ms=f"{(core.now - since) * 1000:.0f}",
+                    ),
+                    *core.arbiter.in_words(),
+                ),
+                out_of_hold=True,
+            )
             return
         doubt = any(0 < port.unanswered < questions for port in readable)
         every_s = timing.probe_spacing_s if doubt else self._hold_pace_s(hold)
@@ -476,24 +543,41 @@ class Passive:
         core = self.core
         if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.clone_near():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
-            core.claim(Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
-                       (Sentence("no heartbeat from %(peer)s for %(seconds)s s", peer=core.plan.peer_name,
-                                 seconds=f"{silent_s:.1f}"),
-                        *(Sentence("the virtual IP answered on %(name)s", name=name)
-                          if port.unanswered == 0
-                          else Sentence("the virtual IP did not answer on %(name)s", name=name)
-                          for name, port in core.ports.items()),
-                        Sentence("forced by an operator, without proof that the other gateway had released the virtual "
-                                 "IPs")))
+            core.claim(
+                Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
+                (
+                    Sentence(
+                        "no heartbeat from %(peer)s for %(seconds)s s",
+                        peer=core.plan.peer_name,
+                        seconds=f"{silent_s:.1f}",
+                    ),
+                    *(
+                        Sentence("the virtual IP answered on %(name)s", name=name)
+                        if port.unanswered == 0
+                        else Sentence("the virtual IP did not answer on %(name)s", name=name)
+                        for name, port in core.ports.items()
+                    ),
+                    Sentence(
+                        "forced by an operator, without proof that the other gateway had released the virtual IPs"
+                    ),
+                ),
+            )
             core.do(HandoverEnded(True, "", 0.0))
         elif core.clone_near():
-            core.do(HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_WORDS),
-                                  0.0))
+            core.do(
+                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_WORDS), 0.0)
+            )
         else:
-            core.do(HandoverEnded(False,
-                                  Sentence("A takeover can be forced only on a passive gateway that is past its "
-                                           "start-up delay and gets no heartbeats"),
-                                  0.0))
+            core.do(
+                HandoverEnded(
+                    False,
+                    Sentence(
+                        "A takeover can be forced only on a passive gateway that is past its "
+                        "start-up delay and gets no heartbeats"
+                    ),
+                    0.0,
+                )
+            )
 
     def _hold_pace_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
@@ -525,9 +609,11 @@ class Passive:
             self.probing = None
         if self.hold:
             self.hold = None
-            core.note("hold_ended", "info",
-                      Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=core.plan.peer_name,
-                               path=path))
+            core.note(
+                "hold_ended",
+                "info",
+                Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=core.plan.peer_name, path=path),
+            )
         if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
             core.phase = Phase.FOLLOWING
             core.reset_probe_counts()
@@ -539,10 +625,15 @@ class Passive:
         return {
             Reading.NO_CARRIER: Sentence("%(name)s had no carrier", name=name),
             Reading.ANSWERED: Sentence("%(address)s answered on %(name)s", address=address, name=name),
-            Reading.SILENT: Sentence("%(address)s did not answer on %(name)s for %(ms)s ms", address=address, name=name,
-                                     ms=f"{(core.now - probing.started) * 1000:.0f}"),
-            Reading.BLIND: Sentence("no traffic confirmed that %(name)s works, so unanswered probes there prove "
-                                    "nothing", name=name),
+            Reading.SILENT: Sentence(
+                "%(address)s did not answer on %(name)s for %(ms)s ms",
+                address=address,
+                name=name,
+                ms=f"{(core.now - probing.started) * 1000:.0f}",
+            ),
+            Reading.BLIND: Sentence(
+                "no traffic confirmed that %(name)s works, so unanswered probes there prove nothing", name=name
+            ),
         }[reading]
 
     def unseen(self, port: PortEvidence) -> bool:

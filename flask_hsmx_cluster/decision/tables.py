@@ -35,7 +35,10 @@ SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | N
 
 
 def judge_silence(
-    readings: Collection[Reading], gated: bool, clone: bool = False, no_sign: bool = False,
+    readings: Collection[Reading],
+    gated: bool,
+    clone: bool = False,
+    no_sign: bool = False,
 ) -> Verdict:
     """Return what to do when all heartbeats are gone and a full probe round stayed unanswered.
 

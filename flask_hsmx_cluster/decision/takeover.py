@@ -128,13 +128,23 @@ class Takeover:
         if event.ok:
             core.data.writable = core.term == event.term and core.leading()
             if core.data.writable and core.behind:
-                core.note("data_stale", "critical" if core.plan.synchronous else "warning",
-                          Sentence("This gateway's data may be older than %(peer)s's", peer=core.plan.peer_name),
-                          (Sentence("%(peer)s may have accepted writes without replicating them to this gateway",
-                                    peer=core.plan.peer_name),))
+                core.note(
+                    "data_stale",
+                    "critical" if core.plan.synchronous else "warning",
+                    Sentence("This gateway's data may be older than %(peer)s's", peer=core.plan.peer_name),
+                    (
+                        Sentence(
+                            "%(peer)s may have accepted writes without replicating them to this gateway",
+                            peer=core.plan.peer_name,
+                        ),
+                    ),
+                )
         else:
-            core.note("data_not_writable", "critical",
-                      Sentence("The database could not be made writable: %(text)s", text=event.text))
+            core.note(
+                "data_not_writable",
+                "critical",
+                Sentence("The database could not be made writable: %(text)s", text=event.text),
+            )
         if self.state is State.PROMOTING_DATABASE and event.term == core.term:
             self._prepare_services()
 
@@ -153,8 +163,12 @@ class Takeover:
         """Go on without the worker's answer."""
         core = self.core
         if self.state is State.PROMOTING_DATABASE:
-            core.note("data_late", "warning", Sentence("The takeover continued before the database was ready"),
-                      (Sentence("waited %(ms)s ms", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),))
+            core.note(
+                "data_late",
+                "warning",
+                Sentence("The takeover continued before the database was ready"),
+                (Sentence("waited %(ms)s ms", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),),
+            )
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
             self.database_yielded(
@@ -162,11 +176,17 @@ class Takeover:
             )
         else:
             retiring = self.state is State.RETIRING_SERVICES
-            text = (Sentence("The failover continued before services and hooks had stopped")
-                    if retiring
-                    else Sentence("The takeover continued before services and hooks were ready"))
-            core.note("services_late", "warning", text,
-                      (Sentence("waited %(seconds)s s", seconds=f"{self.services_timeout_s():.1f}"),))
+            text = (
+                Sentence("The failover continued before services and hooks had stopped")
+                if retiring
+                else Sentence("The takeover continued before services and hooks were ready")
+            )
+            core.note(
+                "services_late",
+                "warning",
+                text,
+                (Sentence("waited %(seconds)s s", seconds=f"{self.services_timeout_s():.1f}"),),
+            )
             self.services_ready(events.ServicesReady(core.term, retiring))
 
     def services_timeout_s(self) -> float:

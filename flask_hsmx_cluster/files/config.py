@@ -15,12 +15,40 @@ from ..values import REQUIRED, Json, JsonConfig
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
 #: Backups, certificates with their keys, and the licence are each gateway's own.
 NEVER = (
-    "backup", "backups", "*.backup", "*.bak", "*.bkp",
-    "*.pem", "*.key", "*.crt", "*.cer", "*.der", "*.csr", "*.p7b", "*.p12", "*.pfx", "*.jks",
-    "ssl", "tls", "certs", "certificates", "letsencrypt", "id_rsa*", "id_ed25519*", "id_ecdsa*", ".ssh",
-    "licence", "license", "licence.*", "license.*", "*.lic", "*.licence", "*.license",
-    TEMPORARY, STAGING,
-)  # fmt: skip
+    "backup",
+    "backups",
+    "*.backup",
+    "*.bak",
+    "*.bkp",
+    "*.pem",
+    "*.key",
+    "*.crt",
+    "*.cer",
+    "*.der",
+    "*.csr",
+    "*.p7b",
+    "*.p12",
+    "*.pfx",
+    "*.jks",
+    "ssl",
+    "tls",
+    "certs",
+    "certificates",
+    "letsencrypt",
+    "id_rsa*",
+    "id_ed25519*",
+    "id_ecdsa*",
+    ".ssh",
+    "licence",
+    "license",
+    "licence.*",
+    "license.*",
+    "*.lic",
+    "*.licence",
+    "*.license",
+    TEMPORARY,
+    STAGING,
+)
 #: Maximum number of trees, and of patterns per tree.
 MAX_TREES, MAX_PATTERNS = 16, 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
@@ -85,9 +113,7 @@ def _literal(path: bytes) -> bytes:
 
 
 def _any_case(pattern: str) -> str:
-    return "".join(
-        f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern
-    )
+    return "".join(f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern)
 
 
 @dataclass(frozen=True)
@@ -107,8 +133,9 @@ class Tree:
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
-            raise self._refuse("its name must have at most 32 lower-case letters, digits, - and _",
-                               "For example portal.")
+            raise self._refuse(
+                "its name must have at most 32 lower-case letters, digits, - and _", "For example portal."
+            )
         if self.name == "global":  # a section of rsync's own
             raise self._refuse("this name is reserved", "Choose another one.")
         self._check_path()
@@ -133,9 +160,10 @@ class Tree:
         never = excluder(())
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
-                raise self._refuse(f"directories named {part} are never replicated",
-                                   "Data backups, certificates and the licence belong to one gateway. Choose another "
-                                   "directory.")  # fmt: skip
+                raise self._refuse(
+                    f"directories named {part} are never replicated",
+                    "Data backups, certificates and the licence belong to one gateway. Choose another directory.",
+                )
 
     def _refuse(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
@@ -188,16 +216,19 @@ def check_together(trees: tuple[Tree, ...]) -> None:
     :raises ConfigError: they cannot be declared together.
     """
     if len(trees) > MAX_TREES:
-        raise ConfigError(f"Files: more than {MAX_TREES} directories are declared.",
-                          "Declare a common parent directory.")
+        raise ConfigError(
+            f"Files: more than {MAX_TREES} directories are declared.", "Declare a common parent directory."
+        )
     names = [tree.name for tree in trees]
     for name in sorted(name for name in set(names) if names.count(name) > 1):
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
     for outer in trees:
         for other in trees:
             if outer is not other and f"{other.path}/".startswith(f"{outer.path}/"):
-                raise ConfigError(f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
-                                  "Declare one of the two.")  # fmt: skip
+                raise ConfigError(
+                    f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
+                    "Declare one of the two.",
+                )
 
 
 def is_inside(path: object) -> bool:

@@ -49,9 +49,10 @@ class _Queue:
         self.descriptor: int = _libc.inotify_init1(os.O_CLOEXEC | os.O_NONBLOCK)
         if self.descriptor < 0:
             code = ctypes.get_errno()
-            raise ClusterError(Sentence("Files cannot be watched: %(why)s.",
-                                        why=cause_of(OSError(code, os.strerror(code)))),
-                               Sentence("Raise the sysctl fs.inotify.max_user_instances."))  # fmt: skip
+            raise ClusterError(
+                Sentence("Files cannot be watched: %(why)s.", why=cause_of(OSError(code, os.strerror(code)))),
+                Sentence("Raise the sysctl fs.inotify.max_user_instances."),
+            )
         self.close = weakref.finalize(self, os.close, self.descriptor)
         self._prefixes: dict[int, bytes] = {}  # by watch descriptor
 

@@ -119,9 +119,13 @@ class FilesManager(WorkerManager[FilesProcess]):
         """Configure the worker if necessary; return whether the role or the peer has changed."""
         facts = self._peer_facts or {"key": "", "host_key": "", "secret": ""}
         wanted: dict[str, Any] = {
-            "files": self._cluster.config.files, "state_dir": self._cluster.config.state_dir, "role": role,
-            "way": self._way(), "own": own, "peer": {**facts, "addresses": remote},
-        }  # fmt: skip
+            "files": self._cluster.config.files,
+            "state_dir": self._cluster.config.state_dir,
+            "role": role,
+            "way": self._way(),
+            "own": own,
+            "peer": {**facts, "addresses": remote},
+        }
         former = self._in_force
         if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
             return False
@@ -157,8 +161,9 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _facts(self) -> dict[str, str]:
         if not self._own:
-            raise RequestRefused(Sentence("File replication is not set up on this gateway yet."),
-                                 Sentence("Try again in a few seconds."))
+            raise RequestRefused(
+                Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
+            )
         return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
 
     def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -281,9 +286,11 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         found, results = self._seen.shown.get("trees", {}), self._seen.shown.get("results", {})
         answer = self._rpc.ask(
-            "files_state", timeout_s=3.0, trees={name: tree["digest"] for name, tree in found.items()},
+            "files_state",
+            timeout_s=3.0,
+            trees={name: tree["digest"] for name, tree in found.items()},
             questions={name: result["asks"] for name, result in results.items() if result["asks"]},
-        )  # fmt: skip
+        )
         if answer.get("role") != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
         there = peer_replies.trees(answer.get("trees"))
@@ -315,8 +322,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: this gateway is not passive.
         """
         if self._cluster.role() != "passive":
-            raise RequestRefused(Sentence("Only the passive gateway copies files."),
-                                 Sentence("Do this on the passive gateway."))
+            raise RequestRefused(
+                Sentence("Only the passive gateway copies files."), Sentence("Do this on the passive gateway.")
+            )
         self._soon(WHOLE)
         return {"begun": True}
 
@@ -327,9 +335,10 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
-            raise RequestRefused(Sentence("No deletions are pending for %(tree)s on this gateway.",
-                                          tree=f"{tree!r:.40}"),
-                                 Sentence("Approve deletions on the passive gateway."))
+            raise RequestRefused(
+                Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
+                Sentence("Approve deletions on the passive gateway."),
+            )
         self._worker.ask("allow", tree=tree, deletions=waiting)
         text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)
         self._cluster.store.record("files_allowed", "info", text)
@@ -365,59 +374,99 @@ class FilesManager(WorkerManager[FilesProcess]):
         if heads is None or not self._cluster.has_peer(heads):
             return
         if problem is not None:
-            yield Alarm("files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message),
-                        problem.remedy)
+            yield Alarm(
+                "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
+            )
         if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
-            yield Alarm("files_login", "warning",
-                        Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
-                        LOGIN_REMEDY)  # fmt: skip
+            yield Alarm(
+                "files_login",
+                "warning",
+                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
+                LOGIN_REMEDY,
+            )
         for tree in self._files.trees:
             yield from self._tree_alarms(tree)
 
     def _tree_alarms(self, tree: Tree) -> Iterator[Alarm]:
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
         if state["state"] == "asks_there":
-            yield Alarm(f"peer_files_asks_{tree.name}", "critical",
-                        Sentence("%(asks)s files in directory %(name)s were deleted on this gateway. The other "
-                                 "gateway keeps its copies until you approve the deletion.", asks=f"{state['asks']:,}",
-                                 name=tree.name),
-                        Sentence("Find out why they were deleted. Then open the Files page of the other gateway."))
+            yield Alarm(
+                f"peer_files_asks_{tree.name}",
+                "critical",
+                Sentence(
+                    "%(asks)s files in directory %(name)s were deleted on this gateway. The other "
+                    "gateway keeps its copies until you approve the deletion.",
+                    asks=f"{state['asks']:,}",
+                    name=tree.name,
+                ),
+                Sentence("Find out why they were deleted. Then open the Files page of the other gateway."),
+            )
         elif state["asks"]:
-            text = Sentence("The other gateway no longer has %(asks)s of the %(of)s files in directory %(name)s. This "
-                            "gateway keeps its copies until you approve the deletion (limit: %(share)s or %(limit)s "
-                            "files).", asks=f"{state['asks']:,}", of=f"{state['of']:,}", name=tree.name,
-                            share=f"{DELETIONS_PART:.0%}", limit=f"{MAX_DELETIONS:,}")
-            yield Alarm(f"files_asks_{tree.name}", "critical", text,
-                        Sentence("Find out why they were deleted. If it was intended, approve the deletion on this "
-                                 "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
-                                 name=tree.name))  # fmt: skip
+            text = Sentence(
+                "The other gateway no longer has %(asks)s of the %(of)s files in directory %(name)s. This "
+                "gateway keeps its copies until you approve the deletion (limit: %(share)s or %(limit)s "
+                "files).",
+                asks=f"{state['asks']:,}",
+                of=f"{state['of']:,}",
+                name=tree.name,
+                share=f"{DELETIONS_PART:.0%}",
+                limit=f"{MAX_DELETIONS:,}",
+            )
+            yield Alarm(
+                f"files_asks_{tree.name}",
+                "critical",
+                text,
+                Sentence(
+                    "Find out why they were deleted. If it was intended, approve the deletion on this "
+                    "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
+                    name=tree.name,
+                ),
+            )
         if state["state"] == "failed":
-            yield Alarm(f"files_failed_{tree.name}", "warning",
-                        Sentence("Directory %(name)s cannot be copied: %(error)s",
-                                 name=tree.name, error=state["error"]),
-                        state["remedy"] or Sentence("It is retried automatically."))  # fmt: skip
+            yield Alarm(
+                f"files_failed_{tree.name}",
+                "warning",
+                Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
+                state["remedy"] or Sentence("It is retried automatically."),
+            )
         if state["state"] == "absent":
-            yield Alarm(f"files_absent_{tree.name}", "warning",
-                        Sentence("%(path)s is missing or not readable.", path=tree.path),
-                        joined([Sentence("Create the directory."), ACCESS_REMEDY]))  # fmt: skip
+            yield Alarm(
+                f"files_absent_{tree.name}",
+                "warning",
+                Sentence("%(path)s is missing or not readable.", path=tree.path),
+                joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+            )
         if state["unreadable"]:
             count, first = state["unreadable_count"], state["unreadable"][0]
-            yield Alarm(f"files_unreadable_{tree.name}", "warning",
-                        Sentence("Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
-                                 count=f"{count:,}", name=tree.name, first=first),
-                        Sentence("Give the agent's user read access to them."))  # fmt: skip
+            yield Alarm(
+                f"files_unreadable_{tree.name}",
+                "warning",
+                Sentence(
+                    "Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
+                    count=f"{count:,}",
+                    name=tree.name,
+                    first=first,
+                ),
+                Sentence("Give the agent's user read access to them."),
+            )
         if state["state"] == "undeclared":
-            yield Alarm(f"files_undeclared_{tree.name}", "warning",
-                        Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
-                        Sentence("Give both gateways the same firmware and configuration."))  # fmt: skip
+            yield Alarm(
+                f"files_undeclared_{tree.name}",
+                "warning",
+                Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
+                Sentence("Give both gateways the same firmware and configuration."),
+            )
 
     def _record(self, found: dict[str, Any]) -> None:
         """Record one event for each set of archived files."""
         for name, result in (found.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
                 self._recorded[name] = result["aside"]
-                text = Sentence("Files in directory %(name)s that differed from the other gateway's, or existed only "
-                                "on this gateway, were archived.", name=name)
+                text = Sentence(
+                    "Files in directory %(name)s that differed from the other gateway's, or existed only "
+                    "on this gateway, were archived.",
+                    name=name,
+                )
                 self._cluster.store.record("files_aside", "info", text, [result["aside"]])
 
 

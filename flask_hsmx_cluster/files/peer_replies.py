@@ -62,5 +62,7 @@ def _read(hint: Any, report: Any) -> Any:
     try:
         return values.read(hint, report)
     except ValueError:
-        raise RequestRefused(Sentence("The other gateway's report on its files cannot be read."),
-                             Sentence("Install the same version on both gateways.")) from None
+        raise RequestRefused(
+            Sentence("The other gateway's report on its files cannot be read."),
+            Sentence("Install the same version on both gateways."),
+        ) from None

@@ -15,8 +15,10 @@ from .config import Files
 from .ssh import public_key
 from .status import ACCESS_REMEDY
 
-LOGIN_REMEDY = Sentence("Install openssh-server. Give the agent's user the shell /bin/sh, and the agent's state "
-                        "directory as its home directory.")
+LOGIN_REMEDY = Sentence(
+    "Install openssh-server. Give the agent's user the shell /bin/sh, and the agent's state "
+    "directory as its home directory."
+)
 
 
 def check_files(config: AgentConfig) -> Iterator[Finding]:
@@ -26,19 +28,34 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
     files = config.stated_files
     for program, package in (("rsync", "rsync"), ("ssh", "openssh-client")):
         if shutil.which(program) is None:
-            yield Finding("files_program",
-                          Sentence("%(program)s is not installed on %(node_name)s: files are not copied.",
-                                   program=program, node_name=config.node_name),
-                          Sentence("Install %(package)s.", package=package), blocking=False)  # fmt: skip
+            yield Finding(
+                "files_program",
+                Sentence(
+                    "%(program)s is not installed on %(node_name)s: files are not copied.",
+                    program=program,
+                    node_name=config.node_name,
+                ),
+                Sentence("Install %(package)s.", package=package),
+                blocking=False,
+            )
     if wrong := login_problem(config.state_dir, host_key(files)):
-        yield Finding("files_login",
-                      Sentence("The other gateway cannot log in to %(node_name)s to copy files: %(wrong)s.",
-                               node_name=config.node_name, wrong=wrong),
-                      LOGIN_REMEDY, blocking=False)
+        yield Finding(
+            "files_login",
+            Sentence(
+                "The other gateway cannot log in to %(node_name)s to copy files: %(wrong)s.",
+                node_name=config.node_name,
+                wrong=wrong,
+            ),
+            LOGIN_REMEDY,
+            blocking=False,
+        )
     for tree in files.trees:
         if not os.access(tree.path, os.R_OK | os.W_OK | os.X_OK):
-            text = Sentence("%(path)s on %(node_name)s is missing, or the agent's user cannot read and write it.",
-                            path=tree.path, node_name=config.node_name)
+            text = Sentence(
+                "%(path)s on %(node_name)s is missing, or the agent's user cannot read and write it.",
+                path=tree.path,
+                node_name=config.node_name,
+            )
             yield Finding("files_directory", text, ACCESS_REMEDY, blocking=False)
 
 
@@ -59,8 +76,11 @@ def login_problem(state_dir: str, key: str) -> str:
     except KeyError:
         return Sentence("the agent's user has no system account")
     if os.path.realpath(user.pw_dir) != os.path.realpath(state_dir):
-        return Sentence("the home directory of the agent's user is %(pw_dir)s instead of %(state_dir)s",
-                        pw_dir=user.pw_dir, state_dir=state_dir)
+        return Sentence(
+            "the home directory of the agent's user is %(pw_dir)s instead of %(state_dir)s",
+            pw_dir=user.pw_dir,
+            state_dir=state_dir,
+        )
     if os.path.basename(user.pw_shell) in ("nologin", "false"):
         return Sentence("the shell of the agent's user is %(pw_shell)s, which runs no commands", pw_shell=user.pw_shell)
     return ""

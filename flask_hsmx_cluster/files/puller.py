@@ -237,25 +237,32 @@ class Puller:
             except SourceUnreachable as error:  # the next link resumes the transfer
                 failures.append(joined([source.host, error.message], ": "))
         why = joined(failures, "; ") or Sentence("no link is configured")
-        raise ClusterError(Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
-                           Sentence("Check its sshd or rsync daemon, and the firewalls."))  # fmt: skip
+        raise ClusterError(
+            Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
+            Sentence("Check its sshd or rsync daemon, and the firewalls."),
+        )
 
     def _prepare(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
-            raise ClusterError(Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
-                               joined([Sentence("Create the directory."), ACCESS_REMEDY]))
+            raise ClusterError(
+                Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
+                joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+            )
         temporary = root / TEMPORARY
         try:
             if temporary.is_symlink() or (temporary.exists() and temporary.stat().st_uid != os.geteuid()):
-                raise ClusterError(Sentence("%(temporary)s is not owned by the agent's user.", temporary=temporary),
-                                   Sentence("Remove it."))  # could point anywhere
+                raise ClusterError(
+                    Sentence("%(temporary)s is not owned by the agent's user.", temporary=temporary),
+                    Sentence("Remove it."),
+                )  # could point anywhere
             temporary.mkdir(mode=0o700, exist_ok=True)
             for former in temporary.iterdir():  # left by an interrupted pass
                 former.unlink()
         except OSError as error:
-            raise ClusterError(Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)),
-                               ACCESS_REMEDY) from None  # fmt: skip
+            raise ClusterError(
+                Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)), ACCESS_REMEDY
+            ) from None
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
@@ -266,14 +273,22 @@ class Puller:
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
         plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
         if not dry_run.has_space(plan.size, _free(tree.path)):
-            raise ClusterError(Sentence("There is not enough disk space for %(size)s bytes of %(name)s.",
-                                        size=f"{plan.size:,}", name=tree.name),
-                               Sentence("Free some disk space."))
+            raise ClusterError(
+                Sentence(
+                    "There is not enough disk space for %(size)s bytes of %(name)s.",
+                    size=f"{plan.size:,}",
+                    name=tree.name,
+                ),
+                Sentence("Free some disk space."),
+            )
         with self._lock:
             asks = dry_run.needs_approval(
-                plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
+                plan.deleted_files,
+                here,
+                self._allowed.get(tree.name, 0),
+                self._deleted_lately(tree.name),
                 bool(former and former.asks),
-            )  # fmt: skip
+            )
             progress = self._running[tree.name]
             progress.of_files, progress.of_size = plan.files, plan.size
         if asks:
@@ -283,17 +298,33 @@ class Puller:
             self._note_new(tree, plan.coming)
         keeps = fresh and not (asks and tree.name in self._copied)  # local files are backed up only once
         backup = self._state.new_backup(tree.name) if keeps else None
-        if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_space(
-            plan.replaced, _free(str(backup.parent))
+        if (
+            backup is not None
+            and not _same_disk(tree.path, backup.parent)
+            and not dry_run.has_space(plan.replaced, _free(str(backup.parent)))
         ):
-            raise ClusterError(Sentence("There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
-                                        "that only this gateway has. Nothing is overwritten until they are archived.",
-                                        replaced=f"{plan.replaced:,}", name=tree.name),
-                               Sentence("Free some space on the disk of %(parent)s. You can move its contents "
-                                        "elsewhere.", parent=backup.parent))
+            raise ClusterError(
+                Sentence(
+                    "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
+                    "that only this gateway has. Nothing is overwritten until they are archived.",
+                    replaced=f"{plan.replaced:,}",
+                    name=tree.name,
+                ),
+                Sentence(
+                    "Free some space on the disk of %(parent)s. You can move its contents elsewhere.",
+                    parent=backup.parent,
+                ),
+            )
         if plan.files or plan.deletions:
-            argv = pull(self._rsync, source, tree, *files, delete_most=0 if asks else plan.deletions,
-                        backup_dir=str(backup or ""), checksum=repair)  # fmt: skip
+            argv = pull(
+                self._rsync,
+                source,
+                tree,
+                *files,
+                delete_most=0 if asks else plan.deletions,
+                backup_dir=str(backup or ""),
+                checksum=repair,
+            )
             self._transfer(argv, tree, result)
         if backup is not None and backup.exists():
             result.aside = str(backup)
@@ -375,8 +406,10 @@ class Puller:
         progress = self._running[tree.name]
         progress.files, progress.size = files, size
         if not dry_run.has_space(0, _free(tree.path)):
-            raise ClusterError(Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
-                               Sentence("Free some disk space."))
+            raise ClusterError(
+                Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
+                Sentence("Free some disk space."),
+            )
 
     def _lines(
         self, argv: list[str], given: bytes = b"", result: PullResult | None = None
@@ -393,9 +426,13 @@ class Puller:
                 if not self._passive:
                     raise Stopped("ended")
                 process = subprocess.Popen(
-                    ["setpriv", "--pdeathsig", "KILL", "--", *argv], stdin=stdin, stdout=subprocess.PIPE, stderr=errors,
-                    env=_environment(), start_new_session=True,
-                )  # fmt: skip
+                    ["setpriv", "--pdeathsig", "KILL", "--", *argv],
+                    stdin=stdin,
+                    stdout=subprocess.PIPE,
+                    stderr=errors,
+                    env=_environment(),
+                    start_new_session=True,
+                )
                 self._processes.add(process)
             assert process.stdout is not None
             try:
@@ -416,8 +453,10 @@ class Puller:
             harmless = all(map(_TRUNCATED.search, complaints.splitlines()))
             result.partly = message if code == _PARTIAL and not harmless else ""
         elif code in _LOCAL_ERRORS:
-            raise ClusterError(Sentence("Copying failed: %(message)s", message=message),
-                               Sentence("Check the disk and the agent's log (journalctl -u hsmx-cluster-agent)."))
+            raise ClusterError(
+                Sentence("Copying failed: %(message)s", message=message),
+                Sentence("Check the disk and the agent's log (journalctl -u hsmx-cluster-agent)."),
+            )
         elif code not in (_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT):
             raise SourceUnreachable(message or Sentence("rsync exited with status %(code)s", code=code))
 

@@ -15,9 +15,22 @@ from .config import STAGING, TEMPORARY, Tree
 USER = "hsmx-cluster"
 #: Refused client options: all that follow links or read more than file contents.
 _REFUSED = (
-    "copy-links", "copy-dirlinks", "copy-unsafe-links", "keep-dirlinks", "copy-devices", "write-devices", "devices",
-    "specials", "acls", "xattrs", "hard-links", "remove-source-files", "fake-super", "super", "log-file",
-)  # fmt: skip
+    "copy-links",
+    "copy-dirlinks",
+    "copy-unsafe-links",
+    "keep-dirlinks",
+    "copy-devices",
+    "write-devices",
+    "devices",
+    "specials",
+    "acls",
+    "xattrs",
+    "hard-links",
+    "remove-source-files",
+    "fake-super",
+    "super",
+    "log-file",
+)
 #: I/O timeout.
 MAX_SILENT_S = 10
 #: Connect timeout, after which the next link is tried.
@@ -85,8 +98,17 @@ def serve_text(
 
 
 def pull(
-    rsync: str, source: Source, tree: Tree, rules: str, protected: str, *, paths: bool = False, dry: bool = False,
-    delete_most: int = 0, backup_dir: str = "", checksum: bool = False,
+    rsync: str,
+    source: Source,
+    tree: Tree,
+    rules: str,
+    protected: str,
+    *,
+    paths: bool = False,
+    dry: bool = False,
+    delete_most: int = 0,
+    backup_dir: str = "",
+    checksum: bool = False,
 ) -> list[str]:
     """Return the command that updates the local copy of a tree.
 
@@ -102,10 +124,22 @@ def pull(
     :param checksum: compare contents instead of sizes and times.
     """
     argv = [
-        rsync, "--recursive", "--times", "--omit-dir-times", "--no-links", "--no-devices", "--no-specials",
-        "--no-perms", "--chmod=ug+rw,Dug+x,o-w", f"--exclude-from={rules}", f"--max-size={tree.file_mb}m",
-        f"--timeout={MAX_SILENT_S}", "--no-motd", f"--out-format={OUT_FORMAT}", "--outbuf=L",
-    ]  # fmt: skip
+        rsync,
+        "--recursive",
+        "--times",
+        "--omit-dir-times",
+        "--no-links",
+        "--no-devices",
+        "--no-specials",
+        "--no-perms",
+        "--chmod=ug+rw,Dug+x,o-w",
+        f"--exclude-from={rules}",
+        f"--max-size={tree.file_mb}m",
+        f"--timeout={MAX_SILENT_S}",
+        "--no-motd",
+        f"--out-format={OUT_FORMAT}",
+        "--outbuf=L",
+    ]
     if dry:
         argv.append("--dry-run")
     else:
@@ -125,6 +159,4 @@ def pull(
 
 def daemon(rsync: str, configuration: str, address: str, port: int) -> list[str]:
     """Return the command of a daemon that listens on one of this gateway's addresses."""
-    return [
-        rsync, "--daemon", "--no-detach", f"--config={configuration}", f"--address={address}", f"--port={port}"
-    ]  # fmt: skip
+    return [rsync, "--daemon", "--no-detach", f"--config={configuration}", f"--address={address}", f"--port={port}"]

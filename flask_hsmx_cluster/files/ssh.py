@@ -27,8 +27,9 @@ def public_key(text: object) -> str:
     """
     found = _KEY.match(text) if isinstance(text, str) else None
     if found is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[found.end() :])):
-        raise RequestRefused(Sentence("The ssh public key is invalid."),
-                             Sentence("Install the same version on both gateways."))
+        raise RequestRefused(
+            Sentence("The ssh public key is invalid."), Sentence("Install the same version on both gateways.")
+        )
     return f"{found[1]} {found[2]}"
 
 

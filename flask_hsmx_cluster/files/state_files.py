@@ -106,13 +106,16 @@ class StateFiles:
         try:
             subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=True)
         except FileNotFoundError:
-            raise ClusterError(Sentence("ssh is not installed: files are not copied."),
-                               Sentence("Install openssh-client.")) from None
+            raise ClusterError(
+                Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
+            ) from None
         except (OSError, subprocess.SubprocessError) as error:
             refused = isinstance(error, subprocess.CalledProcessError)
             why = Sentence("ssh-keygen failed") if refused else cause_of(error)
-            raise ClusterError(Sentence("The key for file replication could not be generated: %(why)s.", why=why),
-                               Sentence("Check the disk of the agent's state directory.")) from None
+            raise ClusterError(
+                Sentence("The key for file replication could not be generated: %(why)s.", why=why),
+                Sentence("Check the disk of the agent's state directory."),
+            ) from None
 
     def write(self, trees: Sequence[Tree], peer: PeerKeys, ssh_port: int, over_ssh: bool, rsync: str) -> None:
         """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""
@@ -131,8 +134,10 @@ class StateFiles:
         _write(self.directory / "known_hosts", known_hosts(peer.host_key, peer.addresses, ssh_port))
         command = serve_command(rsync, str(self.serve_configuration(False)))
         (self.home / ".ssh").mkdir(mode=0o700, exist_ok=True)
-        _write(self.home / ".ssh" / "authorized_keys",
-               authorized_keys(peer.key, peer.addresses, command) if over_ssh else "")  # fmt: skip
+        _write(
+            self.home / ".ssh" / "authorized_keys",
+            authorized_keys(peer.key, peer.addresses, command) if over_ssh else "",
+        )
 
     def forget(self) -> None:
         """Revoke access and delete the keys after leaving the cluster. Backups are kept."""

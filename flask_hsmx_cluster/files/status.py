@@ -13,8 +13,9 @@ from ..sentence import Sentence
 AGAIN_S = 10.0
 #: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
 IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
-ACCESS_REMEDY = Sentence("Give the agent's user read and write access, and add the directory to ReadWritePaths of the "
-                         "agent's systemd unit.")
+ACCESS_REMEDY = Sentence(
+    "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
+)
 
 
 @dataclass
@@ -129,7 +130,14 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
         "remedy": remedy if passive else "",
         "aside": result.get("aside", "") if passive else "",
         "last": {
-            "ago_s": round(now - result["at"], 1), "seconds": round(result["seconds"], 3), "files": result["files"],
-            "size": result["size"], "deleted": result["deleted"], "whole": result["whole"], "host": result["host"],
-        } if passive and result.get("at") else None,
-    }  # fmt: skip
+            "ago_s": round(now - result["at"], 1),
+            "seconds": round(result["seconds"], 3),
+            "files": result["files"],
+            "size": result["size"],
+            "deleted": result["deleted"],
+            "whole": result["whole"],
+            "host": result["host"],
+        }
+        if passive and result.get("at")
+        else None,
+    }

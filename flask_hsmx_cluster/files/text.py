@@ -61,10 +61,16 @@ def describe(status: dict[str, Any]) -> FilesWords | None:
     progress = files["progress"] or {}
     known = bool(progress.get("of_files"))
     return FilesWords(
-        kind, text, remedy, tuple(_row(tree, peer) for tree in trees), tuple(_questions(trees, peer)),
-        progress["files"] if progress else None, progress.get("of_files", 0),
-        _progress(progress) if known else "", files["role"] == "passive",
-    )  # fmt: skip
+        kind,
+        text,
+        remedy,
+        tuple(_row(tree, peer) for tree in trees),
+        tuple(_questions(trees, peer)),
+        progress["files"] if progress else None,
+        progress.get("of_files", 0),
+        _progress(progress) if known else "",
+        files["role"] == "passive",
+    )
 
 
 def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
@@ -72,11 +78,17 @@ def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
     if files["problem"]:
         return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
     if "asks" in states:
-        return "bad", _("Many files were deleted on %(peer)s. The copies here are kept until you approve.",
-                        peer=peer), ""
+        return (
+            "bad",
+            _("Many files were deleted on %(peer)s. The copies here are kept until you approve.", peer=peer),
+            "",
+        )
     if "asks_there" in states:
-        return "bad", _("Many files were deleted here. %(peer)s keeps its copies until you approve there.",
-                        peer=peer), ""
+        return (
+            "bad",
+            _("Many files were deleted here. %(peer)s keeps its copies until you approve there.", peer=peer),
+            "",
+        )
     if states & {"failed", "absent", "undeclared"}:
         return "warn", _("Some files differ between the gateways."), ""
     if "copying" in states:
@@ -94,8 +106,14 @@ def _row(tree: dict[str, Any], peer: str) -> Row:
         "copying": ("info", _("%(count)s here, more are being copied", count=count)),
         "behind": ("info", _("%(count)s here, not yet identical on %(peer)s", count=count, peer=peer)),
         "asks": ("bad", _("deletions awaiting your approval: %(n)s", n=number(tree["asks"]))),
-        "asks_there": ("bad", _("deletions awaiting your approval on the Files page of %(peer)s: %(n)s",
-                                n=number(tree["asks"]), peer=peer)),
+        "asks_there": (
+            "bad",
+            _(
+                "deletions awaiting your approval on the Files page of %(peer)s: %(n)s",
+                n=number(tree["asks"]),
+                peer=peer,
+            ),
+        ),
         "failed": ("warn", _("could not be copied: %(why)s", why=joined([tree["error"], tree["remedy"]]))),
         "absent": ("warn", _("%(path)s is missing or not readable", path=tree["path"])),
         "undeclared": ("warn", _("%(peer)s does not declare this directory", peer=peer)),
@@ -115,13 +133,24 @@ def _row(tree: dict[str, Any], peer: str) -> Row:
 def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
     for tree in trees:
         if tree["asks"] and tree["state"] != "asks_there":
-            text = _("%(peer)s no longer has %(n)s of the %(all)s files in %(name)s. If they were deleted on purpose, "
-                     "approve the deletion. If not, investigate on %(peer)s first. The copies here are safe until you "
-                     "approve.", peer=peer, n=number(tree["asks"]), all=number(tree["of"]), name=tree["name"])
+            text = _(
+                "%(peer)s no longer has %(n)s of the %(all)s files in %(name)s. If they were deleted on purpose, "
+                "approve the deletion. If not, investigate on %(peer)s first. The copies here are safe until you "
+                "approve.",
+                peer=peer,
+                n=number(tree["asks"]),
+                all=number(tree["of"]),
+                name=tree["name"],
+            )
             yield Question(tree["name"], text, tuple(tree["examples"]))
 
 
 def _progress(progress: dict[str, Any]) -> str:
-    return _("%(name)s: %(done)s of %(all)s files, %(bytes)s of %(of)s", name=progress["tree"],
-             done=number(progress["files"]), all=number(progress["of_files"]), bytes=words.size(progress["size"]),
-             of=words.size(progress["of_size"]))  # fmt: skip
+    return _(
+        "%(name)s: %(done)s of %(all)s files, %(bytes)s of %(of)s",
+        name=progress["tree"],
+        done=number(progress["files"]),
+        all=number(progress["of_files"]),
+        bytes=words.size(progress["size"]),
+        of=words.size(progress["of_size"]),
+    )

@@ -45,7 +45,6 @@ _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
 _CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
 
 
-
 def serve_steps(path: Path, steps: Steps) -> None:
     """Listen for the services worker, which requests role-change steps by name. Closing a connection means "done".
 
@@ -96,7 +95,10 @@ class FilesWorker:
 
     def _handle(self, message: Mapping[str, Any]) -> dict[str, Any]:
         verbs: dict[str, Callable[..., dict[str, Any]]] = {
-            "configure": self._configure, "look": self._look, "pull": self._pull, "allow": self._allow,
+            "configure": self._configure,
+            "look": self._look,
+            "pull": self._pull,
+            "allow": self._allow,
             "forget": self._forget,
         }
         try:
@@ -192,8 +194,9 @@ class FilesWorker:
         for local, host in routes:
             if self._transport == "ssh":
                 if ssh is None:
-                    raise ClusterError(Sentence("ssh is not installed: files are not copied."),
-                                       Sentence("Install openssh-client."))
+                    raise ClusterError(
+                        Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
+                    )
                 sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
             else:
                 password = str(self._state.password)

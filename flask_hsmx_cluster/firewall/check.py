@@ -46,7 +46,8 @@ class Allowed:
     def covers(self, service: Service) -> bool:
         """Return whether it opens a port."""
         return self.protocol in ("", service.protocol) and (
-            not self.ports or any(first <= service.port <= last for first, last in self.ports))  # fmt: skip
+            not self.ports or any(first <= service.port <= last for first, last in self.ports)
+        )
 
 
 def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
@@ -58,22 +59,35 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
         covered = [] if rule.for_others else [service for service in services if rule.covers(service)]
         if not covered:
             continue
-        ports = joined((Sentence("%(port)s (%(use)s)", port=f"{service.port}/{service.protocol}", use=USES[service.use])
-                        for service in covered), ", ")
+        ports = joined(
+            (
+                Sentence("%(port)s (%(use)s)", port=f"{service.port}/{service.protocol}", use=USES[service.use])
+                for service in covered
+            ),
+            ", ",
+        )
         known = ", ".join(dict.fromkeys(str(peer.address) for peer in peers))
-        remedy = (Sentence("Allow only the other gateway's addresses as the source: %(known)s.", known=known) if known
-                  else Sentence("Allow only the other gateway's addresses as the source, for example 192.0.2.2."))
+        remedy = (
+            Sentence("Allow only the other gateway's addresses as the source: %(known)s.", known=known)
+            if known
+            else Sentence("Allow only the other gateway's addresses as the source, for example 192.0.2.2.")
+        )
         wide = [source for source in rule.sources if source.num_addresses > 1]
         if not rule.sources:
-            text = Sentence("Open to anybody: %(ports)s. There is no source address in %(where)s.", ports=ports,
-                            where=rule.where)
+            text = Sentence(
+                "Open to anybody: %(ports)s. There is no source address in %(where)s.", ports=ports, where=rule.where
+            )
             yield Finding("firewall_anybody", text, remedy, blocking=False)
         elif wide:
             names = ", ".join(map(str, wide[:3]))
             if len(wide) > 3:
                 names = Sentence("%(ranges)s and %(n)s more", ranges=names, n=len(wide) - 3)
-            text = Sentence("Open to a whole address range: %(ports)s. The source in %(where)s is %(ranges)s.",
-                            ports=ports, ranges=names, where=rule.where)
+            text = Sentence(
+                "Open to a whole address range: %(ports)s. The source in %(where)s is %(ranges)s.",
+                ports=ports,
+                ranges=names,
+                where=rule.where,
+            )
             yield Finding("firewall_range", text, remedy, blocking=False)
 
 
@@ -98,12 +112,15 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
-            raise ConfigError(Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
-                              Sentence("Each rule is a dict with protocol (tcp or udp), port (1 to 65535), "
-                                       "and optionally source (an address or a network), note and "
-                                       "for_others.")) from None
+            raise ConfigError(
+                Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
+                Sentence(
+                    "Each rule is a dict with protocol (tcp or udp), port (1 to 65535), "
+                    "and optionally source (an address or a network), note and "
+                    "for_others."
+                ),
+            ) from None
     return found
-
 
 
 class _UnsupportedRule(Exception):
@@ -124,16 +141,19 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
         for chain in _objects(listing, "chain")
         if chain.get("hook") not in (None, "input")
     }
-    sets = {(item.get("family"), item.get("table"), item.get("name")): item.get("elem")
-            for item in _objects(listing, "set")}
+    sets = {
+        (item.get("family"), item.get("table"), item.get("name")): item.get("elem") for item in _objects(listing, "set")
+    }
     found: list[Allowed] = []
     for rule in _objects(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
         try:
-            found += _parse_rule(rule, {name: elements for (family, table, name), elements in sets.items()
-                                  if (family, table) == place[:2]})  # fmt: skip
+            found += _parse_rule(
+                rule,
+                {name: elements for (family, table, name), elements in sets.items() if (family, table) == place[:2]},
+            )
         except (_UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
             continue
     return found
@@ -168,8 +188,9 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
         if content["op"] not in ("==", "in"):
             raise _UnsupportedRule
         if left.get("ct", {}).get("key") == "state" and "new" in (
-            right if isinstance(right, list) else _elements(right, sets)):
-            continue  # fmt: skip
+            right if isinstance(right, list) else _elements(right, sets)
+        ):
+            continue
         if meta in ("iif", "iifname"):
             if right == "lo":
                 raise _UnsupportedRule
@@ -185,8 +206,11 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
         elif meta != "nfproto" and field not in ("daddr",):
             raise _UnsupportedRule
     if accepts and ports != () and sources != ():
-        chain = Sentence("the nftables rule in table %(table)s, chain %(chain)s",
-                         table=_printable(f"{rule['family']} {rule['table']}"), chain=_printable(str(rule["chain"])))
+        chain = Sentence(
+            "the nftables rule in table %(table)s, chain %(chain)s",
+            table=_printable(f"{rule['family']} {rule['table']}"),
+            chain=_printable(str(rule["chain"])),
+        )
         note = _printable(str(rule.get("comment") or ""))
         yield Allowed(protocol, ports or (), sources or (), joined([chain, note and f"(“{note}”)"]))
 

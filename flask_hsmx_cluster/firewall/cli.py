@@ -19,8 +19,13 @@ def firewall() -> None:
 
 
 _firewall_command = partial(command, group=firewall)
-_PEERS = click.option("--peer", "peers", multiple=True, metavar="ADDRESS",
-                      help="Address of the other gateway. Default: its addresses in the current settings.")
+_PEERS = click.option(
+    "--peer",
+    "peers",
+    multiple=True,
+    metavar="ADDRESS",
+    help="Address of the other gateway. Default: its addresses in the current settings.",
+)
 
 
 @_firewall_command

@@ -105,8 +105,11 @@ class FirewallManager(Manager):
 
     def _tried(self) -> list[Service]:
         """Return the ports of this gateway that should answer."""
-        return [service for service in self._cluster.services()
-                if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())]
+        return [
+            service
+            for service in self._cluster.services()
+            if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())
+        ]
 
     def _heard(self) -> list[str]:
         return [str(path["kind"]) for path in self._cluster.heartbeat.snapshot()["paths"] if path["state"] == "up"]
@@ -126,12 +129,19 @@ class FirewallManager(Manager):
             theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
         except (ClusterError, KeyError, TypeError, ValueError) as error:
             why = error.message if isinstance(error, ClusterError) else Sentence("its answer cannot be read.")
-            yield Finding("ports_untried",
-                          Sentence("%(name)s could not be asked to test the TCP ports of %(own)s: %(why)s",
-                                   name=peer.name, own=own, why=why),
-                          Sentence("First open the ports that are closed in the other direction. Both gateways must "
-                                   "be up to date."),
-                          blocking=False)
+            yield Finding(
+                "ports_untried",
+                Sentence(
+                    "%(name)s could not be asked to test the TCP ports of %(own)s: %(why)s",
+                    name=peer.name,
+                    own=own,
+                    why=why,
+                ),
+                Sentence(
+                    "First open the ports that are closed in the other direction. Both gateways must be up to date."
+                ),
+                blocking=False,
+            )
         yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, cluster.config)
         yield from ports.check_heard(self._heard(), here, port, peer.name, own)
         if heard is not None:
@@ -142,12 +152,17 @@ class FirewallManager(Manager):
         try:
             wanted = ports.services_from(arguments.get("services"))
         except ValueError:
-            raise RequestRefused(Sentence("The list of TCP ports cannot be read."),
-                                 Sentence("Install the same version on both gateways.")) from None
+            raise RequestRefused(
+                Sentence("The list of TCP ports cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
         settings = self._cluster.require_heads().applied.settings
         found = ports.try_ports(routes_between(settings, self._cluster.node_id, sender), wanted)
-        return {"tried": [vars(trial) for trial in found], "services": [service.as_dict() for service in self._tried()],
-                "heard": self._heard()}  # fmt: skip
+        return {
+            "tried": [vars(trial) for trial in found],
+            "services": [service.as_dict() for service in self._tried()],
+            "heard": self._heard(),
+        }
 
     def _tell_ports(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         """Return this gateway's network ports, and admit the new addresses from which the peer will probe."""
@@ -169,7 +184,9 @@ def _named(texts: Sequence[str]) -> list[Peer]:
             if "%" in text or address.is_multicast or address.is_unspecified or address.is_loopback:
                 raise ValueError
         except ValueError:
-            raise RequestRefused(Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
-                                 Sentence("Enter single addresses, such as 192.168.254.2.")) from None
+            raise RequestRefused(
+                Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
+                Sentence("Enter single addresses, such as 192.168.254.2."),
+            ) from None
         found.append(Peer(address))
     return found

@@ -88,10 +88,14 @@ class NftTable:
         problem = self._problem
         if not self.wanted or problem is None:
             return []
-        return [Alarm("firewall_table", "warning",
-                      Sentence("The agent's own firewall rules cannot be set on this gateway: %(why)s",
-                               why=problem.message),
-                      problem.remedy or Sentence("It is retried automatically every few seconds."))]  # fmt: skip
+        return [
+            Alarm(
+                "firewall_table",
+                "warning",
+                Sentence("The agent's own firewall rules cannot be set on this gateway: %(why)s", why=problem.message),
+                problem.remedy or Sentence("It is retried automatically every few seconds."),
+            )
+        ]
 
     @property
     def kept(self) -> bool:
@@ -110,7 +114,9 @@ class NftTable:
         self._body, self._listing = body, self._kernel.listed(TABLE) if body else ""
         if lost:
             self._record(
-                "firewall_restored", "warning", Sentence("The agent's own firewall rules were restored."),
+                "firewall_restored",
+                "warning",
+                Sentence("The agent's own firewall rules were restored."),
                 [Sentence("they had been changed") if present else Sentence("they had been removed")],
             )
         return "set again" if lost else "set" if body else "removed"

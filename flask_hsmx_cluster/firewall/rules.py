@@ -78,9 +78,15 @@ class Rule:
 
 
 def services(
-    firmwares: Iterable[str], http: int = 80, database: int = 5432, heartbeats: int = 5555, connections: bool = False,
-    *, ssh: int = 22, rsync: int = 873,
-) -> tuple[Service, ...]:  # fmt: skip
+    firmwares: Iterable[str],
+    http: int = 80,
+    database: int = 5432,
+    heartbeats: int = 5555,
+    connections: bool = False,
+    *,
+    ssh: int = 22,
+    rsync: int = 873,
+) -> tuple[Service, ...]:
     """Return the ports that the peer uses, in the manual's order.
 
     :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
@@ -120,7 +126,6 @@ def peers_of(settings: Settings, node_id: str) -> Iterator[Peer]:
         for other, end in link.ends.items() if link else ():
             if other != node_id:
                 yield Peer(end.address.ip, kind)
-
 
 
 #: Rule comments. They are fixed, so that no user input reaches a rule.
@@ -179,13 +184,16 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
         if (some := [address for address in found if _family(address) == family])
     ]
     dropped = [f"        {protocol} dport {{ {', '.join(map(str, some))} }} drop" for protocol, some in closed.items()]
-    return "\n".join([
-        "    chain only_the_other_gateway {",
-        "        type filter hook input priority filter; policy accept;",
-        '        iifname "lo" accept',
-        *let_in, *dropped,
-        "    }",
-    ])  # fmt: skip
+    return "\n".join(
+        [
+            "    chain only_the_other_gateway {",
+            "        type filter hook input priority filter; policy accept;",
+            '        iifname "lo" accept',
+            *let_in,
+            *dropped,
+            "    }",
+        ]
+    )
 
 
 def closes(service: Service) -> bool:

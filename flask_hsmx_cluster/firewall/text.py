@@ -10,10 +10,13 @@ from ..translate import gettext as _
 def use(rule: dict[str, Any]) -> str:
     """Return what a port is for."""
     return {
-        "ssh": _("Files, over ssh"), "rsync": _("Files, over an rsync daemon"),
-        "settings": _("Settings and pairing"), "database": _("Database"), "heartbeats": _("Heartbeats"),
+        "ssh": _("Files, over ssh"),
+        "rsync": _("Files, over an rsync daemon"),
+        "settings": _("Settings and pairing"),
+        "database": _("Database"),
+        "heartbeats": _("Heartbeats"),
         "connections": _("Guests' connections (conntrackd)"),
-    }[rule["use"]]  # fmt: skip
+    }[rule["use"]]
 
 
 def link(rule: dict[str, Any]) -> str:
@@ -26,11 +29,21 @@ def versions(report: dict[str, Any]) -> str:
     own, peer = report["firmware"], report["peer_firmware"]
     ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}
     if len(ports) > 1:
-        text = _("This gateway runs firmware %(own)s, the other gateway %(peer)s.", own=own, peer=peer) if peer else _(
-            "This gateway runs firmware %(own)s.", own=own)  # fmt: skip
-        return text + " " + _("File replication uses TCP port %(rsync)s before firmware 5.2.03, and TCP port %(ssh)s "
-                              "from then on. Keep both open until both gateways are upgraded. Then remove the rules "
-                              "for %(rsync)s.", **ports)  # fmt: skip
+        text = (
+            _("This gateway runs firmware %(own)s, the other gateway %(peer)s.", own=own, peer=peer)
+            if peer
+            else _("This gateway runs firmware %(own)s.", own=own)
+        )
+        return (
+            text
+            + " "
+            + _(
+                "File replication uses TCP port %(rsync)s before firmware 5.2.03, and TCP port %(ssh)s "
+                "from then on. Keep both open until both gateways are upgraded. Then remove the rules "
+                "for %(rsync)s.",
+                **ports,
+            )
+        )
     if not peer:
         return _("These are the rules for firmware %(own)s on both gateways.", own=own)
     return _("Both gateways use the same ports (firmware %(own)s and %(peer)s).", own=own, peer=peer)
@@ -41,17 +54,23 @@ def table(report: dict[str, Any]) -> str:
     return {
         "off": "",
         "kept": _("The agent's own firewall rules close the cluster's ports to everyone except the other gateway."),
-        "waits": _("The agent's own firewall rules are not in place: there is no other gateway yet, or the kernel "
-                   "refused them (see the alarms)."),
-    }[report["table"]]  # fmt: skip
+        "waits": _(
+            "The agent's own firewall rules are not in place: there is no other gateway yet, or the kernel "
+            "refused them (see the alarms)."
+        ),
+    }[report["table"]]
 
 
 def closing(report: dict[str, Any]) -> str:
     """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
     if report["closes"] is None:
-        return _("This gateway's firewall rules could not be read, so they were not checked. Check that the Debian "
-                 "package nftables is installed.")  # fmt: skip
+        return _(
+            "This gateway's firewall rules could not be read, so they were not checked. Check that the Debian "
+            "package nftables is installed."
+        )
     if report["closes"]:
         return ""
-    return _("This gateway's firewall blocks nothing, so anyone who can reach it can connect to these ports. Set up a "
-             "firewall that drops by default, and add the rules for the other gateway.")  # fmt: skip
+    return _(
+        "This gateway's firewall blocks nothing, so anyone who can reach it can connect to these ports. Set up a "
+        "firewall that drops by default, and add the rules for the other gateway."
+    )

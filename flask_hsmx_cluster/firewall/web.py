@@ -34,7 +34,12 @@ def page() -> Answer:
             raise
         problem = error
     shown = web_page.page(
-        "firewall", status=status, told=report, problem=problem, named=" ".join(named), say=firewall_words,
+        "firewall",
+        status=status,
+        told=report,
+        problem=problem,
+        named=" ".join(named),
+        say=firewall_words,
         texts=[(_("For nftables"), report["nftables"]), (_("For iptables"), report["iptables"])] if report else [],
     )
     return shown, 200 if problem is None else 422

@@ -141,7 +141,9 @@ class Announcer:
         forms = max((len(announcements) for _port, announcements in aliases), default=0)
         self._waiting = deque(
             (port, announcements[form])
-            for form in range(forms) for port, announcements in aliases if form < len(announcements)
+            for form in range(forms)
+            for port, announcements in aliases
+            if form < len(announcements)
         )
         self._portion, self._every_s = (AGAIN, AGAIN_S) if again else (AT_ONCE, AT_ONCE_S)
         self.due = now if self._waiting else NEVER

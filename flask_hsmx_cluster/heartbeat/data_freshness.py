@@ -71,9 +71,11 @@ def standing(
         return UNSHARED
     present = wall.isoformat(timespec="seconds")
     if core.role is Role.ACTIVE:
-        degraded_at = "" if degraded_since is None else (
-            known.degraded_at or (wall - timedelta(seconds=now - degraded_since)).isoformat(timespec="seconds")
-        )  # fmt: skip
+        degraded_at = (
+            ""
+            if degraded_since is None
+            else (known.degraded_at or (wall - timedelta(seconds=now - degraded_since)).isoformat(timespec="seconds"))
+        )
         return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
     if not core.peer_was_active or core.peer_synchronous is None:
         return known

@@ -219,8 +219,20 @@ class Codec:
     def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
             return DropReason.MALFORMED
-        (_magic, version, key_id, cluster, sender, incarnation, counter, path_tag_, challenge, response, echo,
-         echo_age_us) = _HEADER.unpack_from(data)  # fmt: skip
+        (
+            _magic,
+            version,
+            key_id,
+            cluster,
+            sender,
+            incarnation,
+            counter,
+            path_tag_,
+            challenge,
+            response,
+            echo,
+            echo_age_us,
+        ) = _HEADER.unpack_from(data)
         if version != VERSION:
             return DropReason.VERSION
         if cluster != self.cluster:
@@ -252,8 +264,9 @@ class Codec:
         path.heard, path.heard_at = counter, now
         sent = path.sent.get(echo)
         rtt = now - sent - echo_age_us / 1e6 if sent is not None else None
-        return Received(beat, rtt if rtt is not None and 0 <= rtt < _MAX_RTT_S else None, sent,
-                        self._is_stale(counter, body, now))
+        return Received(
+            beat, rtt if rtt is not None and 0 <= rtt < _MAX_RTT_S else None, sent, self._is_stale(counter, body, now)
+        )
 
     def _is_stale(self, counter: int, body: bytes, now: float) -> bool:
         if counter < self._newest:
@@ -298,9 +311,18 @@ def _pack_body(beat: Heartbeat) -> bytes:
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
     fixed = _BODY.pack(  # it pads an empty node id with zeros
-        beat.kind, beat.role, beat.motive, flags, beat.term.counter, bytes.fromhex(beat.term.node), beat.lease_left_ms,
-        beat.position, beat.revision, min(len(beat.causes), MAX_CAUSES), len(beat.ports),
-    )  # fmt: skip
+        beat.kind,
+        beat.role,
+        beat.motive,
+        flags,
+        beat.term.counter,
+        bytes.fromhex(beat.term.node),
+        beat.lease_left_ms,
+        beat.position,
+        beat.revision,
+        min(len(beat.causes), MAX_CAUSES),
+        len(beat.ports),
+    )
     return fixed + _pack_health(beat.causes, beat.ports)
 
 
@@ -355,7 +377,9 @@ def _parse_body(body: bytes) -> Heartbeat | None:
             revision=revision,
             arbiter=ArbiterUse.NONE
             if not flags & _ARBITER
-            else ArbiterUse.REQUIRED if flags & _REQUIRED else ArbiterUse.ASKED,
+            else ArbiterUse.REQUIRED
+            if flags & _REQUIRED
+            else ArbiterUse.ASKED,
             causes=faults,
             ports=reports,
         )

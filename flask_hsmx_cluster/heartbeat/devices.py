@@ -100,8 +100,9 @@ def look_for_one(book: FrameBook, port: str, address: str, timeout_s: float) -> 
     """
     found = next((candidate for candidate in ports_now() if candidate.name == port), None)
     if found is None or not found.mac:
-        raise NetworkError(Sentence("This gateway has no interface %(port)s.", port=port),
-                           Sentence("Choose an existing interface."))
+        raise NetworkError(
+            Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
+        )
     frames = book.frames([FrameRequest(address, found.mac)])[0]
     wire = PortSocket(port, found.index, mac_of(found))
     try:

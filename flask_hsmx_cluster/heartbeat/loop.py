@@ -117,9 +117,11 @@ class HeartbeatLoop:
         return self._selector.call(work, timeout_s)
 
     def snapshot(self) -> dict[str, Any]:
-        return self.call(lambda: snapshot(
-            self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
-        ))  # fmt: skip
+        return self.call(
+            lambda: snapshot(
+                self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
+            )
+        )
 
     @property
     def role(self) -> str:
@@ -166,8 +168,10 @@ class HeartbeatLoop:
         virtual = {vip.port for vip in membership.settings.virtual_ips}
         missing = sorted(virtual - found.keys())  # networks and aliases of a port that is missing can wait for it
         if missing:
-            raise NetworkError(Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
-                               Sentence("Choose an existing interface, or connect the missing one."))
+            raise NetworkError(
+                Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
+                Sentence("Choose an existing interface, or connect the missing one."),
+            )
         for name in topology.shared_by_port(membership.settings):
             if name in found:
                 prepare_port(name)
@@ -257,9 +261,11 @@ class HeartbeatLoop:
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
                     self.writer.record(
-                        "clock_step", "info",
-                        Sentence("The system clock was changed by %(seconds)s s",
-                                 seconds=f"{offset - wall_offset:+.1f}"),
+                        "clock_step",
+                        "info",
+                        Sentence(
+                            "The system clock was changed by %(seconds)s s", seconds=f"{offset - wall_offset:+.1f}"
+                        ),
                     )
                     self._clock_stepped()
                 wall_offset = offset
@@ -323,9 +329,15 @@ class HeartbeatLoop:
         old = self._runtime
         there = self._requests.carriers()  # ``found`` may be a second old, and changes since then were missed
         core_plan = topology.core_plan(
-            membership, self._udp_port, self._peer_macs, self._database.shared, self._database.synchronous,
-            self.services.follow, self.services.checks, self._arbiter.use,
-        )  # fmt: skip
+            membership,
+            self._udp_port,
+            self._peer_macs,
+            self._database.shared,
+            self._database.synchronous,
+            self.services.follow,
+            self.services.checks,
+            self._arbiter.use,
+        )
         by_port = topology.shared_by_port(membership.settings)
         watched = {
             name: _watch(found[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name))
@@ -355,14 +367,31 @@ class HeartbeatLoop:
         else:
             core = Core(core_plan, self._start(membership, lease), boot_time_s())
         runtime = self._runtime = NodeRuntime(
-            membership, core, codec, self._requests, self.writer, self._term_memory, lease, udp, ethernet, watched,
+            membership,
+            core,
+            codec,
+            self._requests,
+            self.writer,
+            self._term_memory,
+            lease,
+            udp,
+            ethernet,
+            watched,
             {name: found[name].index if name in found else 0 for name in names},
             frozenset(str(address) for address in membership.settings.advanced.references),
-            self._handover_ended, self._database, self.services, Announcer(FrameSender()), self._monitor.hear_additions,
+            self._handover_ended,
+            self._database,
+            self.services,
+            Announcer(FrameSender()),
+            self._monitor.hear_additions,
             tuple(sorted(by_port.keys() - found.keys())),
-            former=former, asking=asking, advertiser=advertiser, arbiter=self._arbiter,
-            eviction=topology.eviction_for(membership), evicted=self._evicted,
-        )  # fmt: skip
+            former=former,
+            asking=asking,
+            advertiser=advertiser,
+            arbiter=self._arbiter,
+            eviction=topology.eviction_for(membership),
+            evicted=self._evicted,
+        )
         self._monitor.hear_additions(core.role is not Role.ACTIVE)
         for name, index in runtime.link_index.items():
             link = there.get(name)
@@ -490,23 +519,28 @@ class HeartbeatLoop:
             if self._runtime is None:
                 return None
             if self._runtime.core.active.handover is not None:
-                raise RequestRefused(Sentence("A failover is already in progress"),
-                                     Sentence("Wait a second, then check the status."))
+                raise RequestRefused(
+                    Sentence("A failover is already in progress"), Sentence("Wait a second, then check the status.")
+                )
             future = self._handover = Future()
             self._runtime.tell(event)
             return future
 
         future = self.call(begin)
         if future is None:
-            raise RequestRefused(Sentence("This gateway is not in a cluster."),
-                                 Sentence("Create or join a cluster first."))
+            raise RequestRefused(
+                Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
+            )
         result = future.result(5.0)
         if not result.ok and result.took_s and self.role != "active":  # it failed after it had begun
-            raise RequestRefused(result.text, Sentence("This gateway has released the virtual IPs. Check in the status "
-                                                       "which gateway is active now."))
+            raise RequestRefused(
+                result.text,
+                Sentence("This gateway has released the virtual IPs. Check in the status which gateway is active now."),
+            )
         if not result.ok:
-            raise RequestRefused(result.text,
-                                 Sentence("Nothing was changed. Check the other gateway's status, then try again."))
+            raise RequestRefused(
+                result.text, Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+            )
         return result
 
     def _peer_name(self) -> str:
@@ -515,15 +549,17 @@ class HeartbeatLoop:
     def _maintain(self, on: bool, duration_s: int) -> dict[str, Any]:
         def look() -> tuple[bool, bool]:
             if self._runtime is None:
-                raise RequestRefused(Sentence("This gateway is not in a cluster."),
-                                     Sentence("Create or join a cluster first."))
+                raise RequestRefused(
+                    Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
+                )
             peer = self._runtime.core.peer
             return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
         active, peer_maintained = self.call(look)
         if on and peer_maintained:
-            raise RequestRefused(Sentence("The other gateway is in maintenance."),
-                                 Sentence("End its maintenance first."))
+            raise RequestRefused(
+                Sentence("The other gateway is in maintenance."), Sentence("End its maintenance first.")
+            )
         if on and active:
             self._hand_over(HandoverReason.MAINTENANCE)
 
@@ -546,8 +582,9 @@ class HeartbeatLoop:
             except ClusterError as error:
                 text = Sentence("The settings could not be applied after a network change: %(why)s", why=error.message)
             except (OSError, TimeoutError) as error:
-                text = Sentence("The settings could not be applied after a network change: %(why)s",
-                                why=cause_of(error))
+                text = Sentence(
+                    "The settings could not be applied after a network change: %(why)s", why=cause_of(error)
+                )
         if text:
             self.call(self._mark_stale)
             if text != self._reapply_failed:

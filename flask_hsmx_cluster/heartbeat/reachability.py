@@ -132,13 +132,18 @@ class Routing:
         self._has_forwarded: set[tuple[str, int]] = set()
         #: The shared port by which the default route left last, while this gateway held the addresses, and while not.
         self._uplinks: dict[bool, str] = {}
-        self._checks = deque[Check]([
-            self._default_route,
-            *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
-            *(partial(self._network, address, _samples(address.network)) for address in lease.networks
-              if address.network),
-            *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
-        ])  # fmt: skip
+        self._checks = deque[Check](
+            [
+                self._default_route,
+                *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
+                *(
+                    partial(self._network, address, _samples(address.network))
+                    for address in lease.networks
+                    if address.network
+                ),
+                *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
+            ]
+        )
         #: None where a fault was seen once only: somebody may just be replacing a route.
         self._faults: dict[Check, PortFault | None] = {}
         self._held = False
@@ -174,21 +179,36 @@ class Routing:
             self._has_forwarded.add(forwarder)
         if on is not False or forwarder not in self._has_forwarded:
             return None
-        return PortFault(port,
-                         Sentence("This gateway does not forward IPv%(version)s on %(port)s, so guests have no "
-                                  "internet access through it.", version=version, port=port),
-                         Sentence("Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and make the setting "
-                                  "persistent.", version=version, device=device))
+        return PortFault(
+            port,
+            Sentence(
+                "This gateway does not forward IPv%(version)s on %(port)s, so guests have no "
+                "internet access through it.",
+                version=version,
+                port=port,
+            ),
+            Sentence(
+                "Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and make the setting persistent.",
+                version=version,
+                device=device,
+            ),
+        )
 
     def _default_route(self, runtime: NodeRuntime) -> PortFault | None:
         if device := runtime.requests.route_to(_OUTSIDE).device:
             self._uplinks[self._held] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
-            return PortFault(port,
-                             Sentence("The default route over %(port)s is missing, so guests have no internet access "
-                                      "through this gateway.", port=port),
-                             Sentence("Add the route again. If you enter it as a shared route, the agent restores it "
-                                      "automatically."))
+            return PortFault(
+                port,
+                Sentence(
+                    "The default route over %(port)s is missing, so guests have no internet access "
+                    "through this gateway.",
+                    port=port,
+                ),
+                Sentence(
+                    "Add the route again. If you enter it as a shared route, the agent restores it automatically."
+                ),
+            )
         return None
 
     def _network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
@@ -200,11 +220,17 @@ class Routing:
             if self._ports.get(found.device) == address.port:
                 return None
             if not found.local:
-                cause = (Sentence("a route or routing rule sends them to another interface")
-                         if found.device
-                         else Sentence("a route or routing rule discards them"))
-                text = Sentence("Replies to %(network)s do not leave through %(port)s: %(cause)s.",
-                                network=address.network, port=address.port, cause=cause)
+                cause = (
+                    Sentence("a route or routing rule sends them to another interface")
+                    if found.device
+                    else Sentence("a route or routing rule discards them")
+                )
+                text = Sentence(
+                    "Replies to %(network)s do not leave through %(port)s: %(cause)s.",
+                    network=address.network,
+                    port=address.port,
+                    cause=cause,
+                )
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
@@ -219,11 +245,16 @@ class Routing:
             found = runtime.requests.route_to(target.packed)
             if found.via == route.via.packed:
                 return None
-            why = Sentence("another route takes precedence") if found.device else Sentence(
-                "the kernel discards its packets",
+            why = (
+                Sentence("another route takes precedence")
+                if found.device
+                else Sentence(
+                    "the kernel discards its packets",
+                )
             )
-            text = Sentence("The shared route to %(destination)s has no effect: %(why)s.",
-                            destination=route.destination, why=why)
+            text = Sentence(
+                "The shared route to %(destination)s has no effect: %(why)s.", destination=route.destination, why=why
+            )
             fault = fault or PortFault(self._ports[route.index], text, _how_to_find(target), certain=not found.device)
         return fault
 
@@ -242,8 +273,9 @@ def _samples(network: IPv4Network | IPv6Network) -> Samples:
 
 
 def _how_to_find(address: IPv4Address | IPv6Address) -> str:
-    return Sentence("Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.",
-                    address=address)
+    return Sentence(
+        "Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.", address=address
+    )
 
 
 class Reachability:
@@ -293,10 +325,11 @@ class Reachability:
         self._own, before = runtime.reconciler.own, self._sources
         self._sources = {
             address: ip_address(own.address).packed
-            for address in runtime.lease.addresses if not address.alias and address.network is not None
+            for address in runtime.lease.addresses
+            if not address.alias and address.network is not None
             for own in self._own
             if own.device == runtime.link_index[address.port] and ip_address(own.address) in address.network
-        }  # fmt: skip
+        }
         lost = before.keys() - self._sources.keys()
         runtime.stale |= any(address.switched for address in lost)  # shared routes move to the virtual MAC's device
         self._lost_own |= {(address.port, str(address.network)) for address in lost}
@@ -305,28 +338,51 @@ class Reachability:
     def _alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
             kind = runtime.enslaved[port]
-            yield Alarm(f"enslaved_{port}", "critical",
-                        Sentence("Interface %(port)s is part of a %(kind)s, so guests cannot reach its addresses.",
-                                 port=port, kind=kind),
-                        Sentence("Remove the interface from the %(kind)s, or create the %(kind)s on both gateways and "
-                                 "choose it as the interface in the settings.", kind=kind))
+            yield Alarm(
+                f"enslaved_{port}",
+                "critical",
+                Sentence(
+                    "Interface %(port)s is part of a %(kind)s, so guests cannot reach its addresses.",
+                    port=port,
+                    kind=kind,
+                ),
+                Sentence(
+                    "Remove the interface from the %(kind)s, or create the %(kind)s on both gateways and "
+                    "choose it as the interface in the settings.",
+                    kind=kind,
+                ),
+            )
         for port, fault in self._unreachable.items():
             if runtime.holds():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in runtime.link_index:
-                yield Alarm(f"unreachable_{port}", "warning",
-                            Sentence("Found while this gateway was active: %(text)s", text=fault.text),
-                            Sentence("%(remedy)s Then fail over to this gateway, because the fix can be verified only "
-                                     "while it is active.", remedy=fault.remedy))
+                yield Alarm(
+                    f"unreachable_{port}",
+                    "warning",
+                    Sentence("Found while this gateway was active: %(text)s", text=fault.text),
+                    Sentence(
+                        "%(remedy)s Then fail over to this gateway, because the fix can be verified only "
+                        "while it is active.",
+                        remedy=fault.remedy,
+                    ),
+                )
         for fault in faults:
             if fault.port not in (*self._unreachable, *enslaved):
                 yield Alarm(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
         for port, network in sorted(self._lost_own):
-            yield Alarm(f"own_address_{port}", "warning",
-                        Sentence("Interface %(port)s has lost its own address in %(network)s. Guests are still served.",
-                                 port=port, network=network),
-                        Sentence("Restore the address: this gateway uses it to check the other gateway. If you removed "
-                                 "it on purpose, restart the agent."))
+            yield Alarm(
+                f"own_address_{port}",
+                "warning",
+                Sentence(
+                    "Interface %(port)s has lost its own address in %(network)s. Guests are still served.",
+                    port=port,
+                    network=network,
+                ),
+                Sentence(
+                    "Restore the address: this gateway uses it to check the other gateway. If you removed "
+                    "it on purpose, restart the agent."
+                ),
+            )
 
 
 def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
@@ -336,8 +392,13 @@ def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
         return
     for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
         if report.mute and (port != uplink or any(path.ends.device == port for path in runtime.udp.values())):
-            yield PortFault(port,
-                            Sentence("A shared address on %(port)s answers ARP, but no longer answers pings or TCP "
-                                     "port 80.", port=port),
-                            Sentence("Check this gateway's firewall. It must allow pings or TCP port 80 from %(peer)s.",
-                                     peer=core.plan.peer_name))
+            yield PortFault(
+                port,
+                Sentence(
+                    "A shared address on %(port)s answers ARP, but no longer answers pings or TCP port 80.", port=port
+                ),
+                Sentence(
+                    "Check this gateway's firewall. It must allow pings or TCP port 80 from %(peer)s.",
+                    peer=core.plan.peer_name,
+                ),
+            )

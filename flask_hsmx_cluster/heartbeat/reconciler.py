@@ -99,8 +99,11 @@ class Reconciler:
             held = self._requests.addresses()
         self._settled = _keys(held)
         if back := missing.intersection(self._settled):
-            self._record(Sentence("A shared address was missing from its interface and has been restored"),
-                         (key[1] for key in back), now)
+            self._record(
+                Sentence("A shared address was missing from its interface and has been restored"),
+                (key[1] for key in back),
+                now,
+            )
         return bool(back)
 
     def lasting_stray(self, now: float) -> str:
@@ -119,9 +122,11 @@ class Reconciler:
         self._lease.remove(strays)
         held = self._requests.addresses()
         if gone := set(strays) - set(held):
-            text = (Sentence("A duplicate of a shared address was removed")
-                    if active
-                    else Sentence("A shared address was found on the passive gateway and has been removed"))
+            text = (
+                Sentence("A duplicate of a shared address was removed")
+                if active
+                else Sentence("A shared address was found on the passive gateway and has been removed")
+            )
             self._record(text, map(str, gone), now)
         return held
 

@@ -228,16 +228,31 @@ class Advertiser:
         for name, port in self._ports.items():
             others = [address for address, until in port.others.items() if until > now]
             if others:
-                yield Alarm(f"other_router_{name}", "warning",
-                            Sentence("Another router (%(others)s) sends router advertisements on %(name)s. Guests may "
-                                     "use it instead.", others=", ".join(others[:3]), name=name),
-                            Sentence("If it is radvd or dnsmasq on one of the gateways, stop that service. Otherwise "
-                                     "find the router, or block its advertisements on the switch."))
+                yield Alarm(
+                    f"other_router_{name}",
+                    "warning",
+                    Sentence(
+                        "Another router (%(others)s) sends router advertisements on %(name)s. Guests may "
+                        "use it instead.",
+                        others=", ".join(others[:3]),
+                        name=name,
+                    ),
+                    Sentence(
+                        "If it is radvd or dnsmasq on one of the gateways, stop that service. Otherwise "
+                        "find the router, or block its advertisements on the switch."
+                    ),
+                )
             if self._active and port.problem:
-                yield Alarm(f"advertise_{name}", "warning",
-                            Sentence("Router advertisements cannot be sent on %(name)s: %(problem)s.", name=name,
-                                     problem=port.problem),
-                            Sentence("Check the interface. Guests keep their current configuration for half an hour."))
+                yield Alarm(
+                    f"advertise_{name}",
+                    "warning",
+                    Sentence(
+                        "Router advertisements cannot be sent on %(name)s: %(problem)s.",
+                        name=name,
+                        problem=port.problem,
+                    ),
+                    Sentence("Check the interface. Guests keep their current configuration for half an hour."),
+                )
 
 
 def _note(port: _Port, router: OtherRouter, now: float) -> None:

@@ -238,11 +238,17 @@ class NodeRuntime:
         self.clone_at = now
         if now - self._clone_noted > CLONE_NOTED_INTERVAL_S:
             self._clone_noted = now
-            self.writer.record("clone", "critical", Sentence("Another machine uses this gateway's identity"),
-                               (Sentence("a signed heartbeat with this gateway's node ID arrived on %(name)s",
-                                         name=name),
-                                Sentence("if this disk was copied, run `flask cluster leave --force` on the copy and "
-                                         "join it again")))
+            self.writer.record(
+                "clone",
+                "critical",
+                Sentence("Another machine uses this gateway's identity"),
+                (
+                    Sentence("a signed heartbeat with this gateway's node ID arrived on %(name)s", name=name),
+                    Sentence(
+                        "if this disk was copied, run `flask cluster leave --force` on the copy and join it again"
+                    ),
+                ),
+            )
 
     def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
         """Handle carrier and address events, and repair unexpected changes."""
@@ -305,8 +311,9 @@ class NodeRuntime:
                 self._announce()
         except NetworkError as error:  # the port has just gone: look at everything again
             self.stale = True
-            self.writer.record("mend_failed", "warning",
-                               Sentence("A shared address could not be restored: %(why)s", why=error.message))
+            self.writer.record(
+                "mend_failed", "warning", Sentence("A shared address could not be restored: %(why)s", why=error.message)
+            )
 
     # Output ---------------------------------------------------------------------------------------------
 
@@ -428,9 +435,15 @@ class NodeRuntime:
         heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
         last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
         if last_sign > before:
-            self.writer.record("announced", "info", Sentence(
-                "The virtual IPs were announced %(ms)s ms after the last sign that %(peer)s was active",
-                ms=f"{max(0.0, announced_at - last_sign) * 1000:.0f}", peer=core.plan.peer_name))  # fmt: skip
+            self.writer.record(
+                "announced",
+                "info",
+                Sentence(
+                    "The virtual IPs were announced %(ms)s ms after the last sign that %(peer)s was active",
+                    ms=f"{max(0.0, announced_at - last_sign) * 1000:.0f}",
+                    peer=core.plan.peer_name,
+                ),
+            )
 
     def _release(self) -> None:
         self.announcer.stop()
@@ -439,9 +452,12 @@ class NodeRuntime:
         try:
             self.lease.release()
         except NetworkError as error:
-            self.writer.record("release_failed", "critical",
-                               Sentence("The virtual IPs could not be released: %(why)s", why=error.message),
-                               (Sentence("the kernel removes them when their lease expires"),))
+            self.writer.record(
+                "release_failed",
+                "critical",
+                Sentence("The virtual IPs could not be released: %(why)s", why=error.message),
+                (Sentence("the kernel removes them when their lease expires"),),
+            )
         self._forget_term()
         self.services.go(PASSIVE, self.core.why, self.core.term)
 
@@ -451,16 +467,22 @@ class NodeRuntime:
             asked = self.core.preference.asked
             self.term_memory.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
-            self.writer.record("reign_not_remembered", "warning",
-                               Sentence("The current term could not be saved: %(why)s", why=cause_of(error)),
-                               (Sentence("a restarted agent will release the virtual IPs first"),))
+            self.writer.record(
+                "reign_not_remembered",
+                "warning",
+                Sentence("The current term could not be saved: %(why)s", why=cause_of(error)),
+                (Sentence("a restarted agent will release the virtual IPs first"),),
+            )
 
     def _forget_term(self) -> None:
         try:
             self.term_memory.forget()
         except OSError as error:
-            self.writer.record("reign_not_forgotten", "warning",
-                               Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)))
+            self.writer.record(
+                "reign_not_forgotten",
+                "warning",
+                Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)),
+            )
 
     def _renew(self) -> None:
         before = boot_time_s()
@@ -470,8 +492,9 @@ class NodeRuntime:
         except NetworkError as error:
             if error.message != self._renewal_error:  # it is tried again several times a second
                 self._renewal_error = error.message
-                self.writer.record("renew_failed", "critical",
-                                  Sentence("The lease could not be renewed: %(why)s", why=error.message))
+                self.writer.record(
+                    "renew_failed", "critical", Sentence("The lease could not be renewed: %(why)s", why=error.message)
+                )
             self._report_refusals()
             return
         self._renewal_error = ""
@@ -496,8 +519,9 @@ class NodeRuntime:
         try:
             self.lease.hold_for(int(lease_s))
         except NetworkError as error:
-            self.writer.record("renew_failed", "critical",
-                              Sentence("The lease could not be extended: %(why)s", why=error.message))
+            self.writer.record(
+                "renew_failed", "critical", Sentence("The lease could not be extended: %(why)s", why=error.message)
+            )
             return
         self.tell(events.Renewed(boot_time_s(), extended=True))
 

@@ -57,9 +57,10 @@ class Selector:
             if future.done():  # the call itself has raised TimeoutError
                 raise
             future.cancel()  # its caller counts it as failed: it must not be carried out later
-            raise LoopSilent(Sentence("The agent's heartbeat loop did not respond within %(seconds)s s.",
-                                      seconds=f"{timeout_s:g}"),
-                             Sentence("Try again.")) from None
+            raise LoopSilent(
+                Sentence("The agent's heartbeat loop did not respond within %(seconds)s s.", seconds=f"{timeout_s:g}"),
+                Sentence("Try again."),
+            ) from None
 
     def wake(self) -> None:
         """End the present wait."""

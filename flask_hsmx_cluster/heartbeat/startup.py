@@ -132,15 +132,23 @@ def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbe
         # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high
         # probability. The core reports that they are not on disk.
         first = before + 1 + draw(UNWRITTEN_TERMS)
-        writer.record("terms_not_reserved", "critical",
-                     Sentence("No terms could be reserved: %(why)s", why=error.message))
+        writer.record(
+            "terms_not_reserved", "critical", Sentence("No terms could be reserved: %(why)s", why=error.message)
+        )
         return first, first - 1
 
 
 def start_of(
-    node: str, terms: tuple[int, int], last: ActiveTerm | None, valid_s: float, hold_s: float, standing: DataFreshness,
-    now: float, claim: bool = False, maintenance: bool = False,
-) -> Start:  # fmt: skip
+    node: str,
+    terms: tuple[int, int],
+    last: ActiveTerm | None,
+    valid_s: float,
+    hold_s: float,
+    standing: DataFreshness,
+    now: float,
+    claim: bool = False,
+    maintenance: bool = False,
+) -> Start:
     """Return the core's start conditions after a boot, an agent restart, or the creation of a cluster.
 
     :param terms: as :func:`stock_terms` returned them.

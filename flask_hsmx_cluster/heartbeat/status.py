@@ -42,9 +42,10 @@ ARBITER_WORDS = {
 }
 
 LINK_WORDS = {
-    "sync": Sentence("the sync link"), "backup": Sentence("the backup link"),
+    "sync": Sentence("the sync link"),
+    "backup": Sentence("the backup link"),
     "service": Sentence("the guest network link"),
-}  # fmt: skip
+}
 
 
 def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
@@ -52,20 +53,28 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
     core = runtime.core
     if now - runtime.clone_at < CLONE_SHOWN_S:
         yield Alarm(
-            "clone", "critical",
-            Sentence("Another machine with this gateway's identity is running. This gateway does not take over "
-                     "until it stops.")
+            "clone",
+            "critical",
+            Sentence(
+                "Another machine with this gateway's identity is running. This gateway does not take over "
+                "until it stops."
+            )
             if core.clone_near()
             else Sentence("Another machine uses this gateway's identity."),
             Sentence("If this disk was copied, run `flask cluster leave --force` on the copy and join it again."),
         )
     if core.terms.used_up():
-        yield Alarm("terms", "critical", Sentence("Failover is disabled: the term counter is exhausted."),
-                    Sentence("Leave the cluster on both gateways, then create it again."))
+        yield Alarm(
+            "terms",
+            "critical",
+            Sentence("Failover is disabled: the term counter is exhausted."),
+            Sentence("Leave the cluster on both gateways, then create it again."),
+        )
     away = core.restart.peer_away() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.peer_fresh()
     if away:
         yield Alarm(
-            "restart", "warning",
+            "restart",
+            "warning",
             Sentence("The agent of %(peer)s is restarting.", peer=core.plan.peer_name),
             Sentence("No action is needed. If it is not back in time, this gateway takes over.")
             if core.role is Role.PASSIVE
@@ -76,22 +85,39 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
         yield from _arbiter_alarms(core, now)
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
-            yield Alarm(f"conflict_{name}", "critical",
-                        Sentence("Another device (%(mac)s) uses a virtual IP on %(name)s.",
-                                 mac=port.conflict_mac.hex(":"), name=name),
-                        Sentence("Find the device with this MAC address and give it another IP address."))
+            yield Alarm(
+                f"conflict_{name}",
+                "critical",
+                Sentence(
+                    "Another device (%(mac)s) uses a virtual IP on %(name)s.", mac=port.conflict_mac.hex(":"), name=name
+                ),
+                Sentence("Find the device with this MAC address and give it another IP address."),
+            )
         if not port.carrier and name not in runtime.missing:
-            yield Alarm(f"carrier_{name}", "critical", Sentence("Interface %(name)s has no carrier.", name=name),
-                        Sentence("Check its cable and switch port."))
+            yield Alarm(
+                f"carrier_{name}",
+                "critical",
+                Sentence("Interface %(name)s has no carrier.", name=name),
+                Sentence("Check its cable and switch port."),
+            )
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
-            yield Alarm(f"unseen_{name}", "critical",
-                        Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
-                        Sentence("Check the switch port and the VLAN of this interface."))
+            yield Alarm(
+                f"unseen_{name}",
+                "critical",
+                Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
+                Sentence("Check the switch port and the VLAN of this interface."),
+            )
     for name in runtime.missing:
-        yield Alarm(f"missing_{name}", "critical",
-                    Sentence("This gateway has no interface %(name)s. Its networks and IP aliases are unavailable "
-                             "while this gateway is active.", name=name),
-                    Sentence("Create the interface on this gateway, with the same name as on the other gateway."))
+        yield Alarm(
+            f"missing_{name}",
+            "critical",
+            Sentence(
+                "This gateway has no interface %(name)s. Its networks and IP aliases are unavailable "
+                "while this gateway is active.",
+                name=name,
+            ),
+            Sentence("Create the interface on this gateway, with the same name as on the other gateway."),
+        )
     yield from runtime.advertiser.alarms(now)
     if refused := runtime.lease.refused:
         device, address = min(refused)
@@ -99,62 +125,98 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
             named: str = Sentence("%(address)s and %(count)s more", address=address, count=len(refused) - 1)
         else:
             named = address
-        yield Alarm("refused", "critical",
-                    Sentence("This gateway's kernel refuses %(address)s: %(why)s.",
-                             address=named, why=refused[device, address].why),
-                    Sentence("Check the interface on both gateways. For example, IPv6 may be disabled on it."))
+        yield Alarm(
+            "refused",
+            "critical",
+            Sentence(
+                "This gateway's kernel refuses %(address)s: %(why)s.", address=named, why=refused[device, address].why
+            ),
+            Sentence("Check the interface on both gateways. For example, IPv6 may be disabled on it."),
+        )
     if stray := runtime.reconciler.lasting_stray(now):
-        yield Alarm("stray", "critical",
-                    Sentence("Another program on this gateway keeps adding the shared address %(stray)s. Both "
-                             "gateways may answer on it.", stray=stray),
-                    Sentence("Remove the address from this gateway's own network settings and scripts."))
+        yield Alarm(
+            "stray",
+            "critical",
+            Sentence(
+                "Another program on this gateway keeps adding the shared address %(stray)s. Both "
+                "gateways may answer on it.",
+                stray=stray,
+            ),
+            Sentence("Remove the address from this gateway's own network settings and scripts."),
+        )
     if runtime.lease.route_problem and core.role is Role.ACTIVE:
-        yield Alarm("routes", "critical",
-                    Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
-                    Sentence("Check the router address of each route."))
+        yield Alarm(
+            "routes",
+            "critical",
+            Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
+            Sentence("Check the router address of each route."),
+        )
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
-        yield Alarm("reference", "warning", Sentence("No reference address answers."),
-                    Sentence("Check the upstream router and the reference addresses in the advanced settings."))
+        yield Alarm(
+            "reference",
+            "warning",
+            Sentence("No reference address answers."),
+            Sentence("Check the upstream router and the reference addresses in the advanced settings."),
+        )
     if Cause(CauseKind.DISK) in core.health.causes:
-        yield Alarm("disk", "warning", Sentence("The disk is nearly full."),
-                    Sentence("Free some space on this gateway."))
+        yield Alarm(
+            "disk", "warning", Sentence("The disk is nearly full."), Sentence("Free some space on this gateway.")
+        )
     if Cause(CauseKind.DATABASE) in core.health.causes:
-        yield Alarm("database", "critical", Sentence("The database does not answer."),
-                    Sentence("Check PostgreSQL on this gateway."))
+        yield Alarm(
+            "database",
+            "critical",
+            Sentence("The database does not answer."),
+            Sentence("Check PostgreSQL on this gateway."),
+        )
     yield from _data_alarms(runtime, now)
     yield from _stale_alarms(core, known)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
-        yield Alarm("hold", "critical", _phase_text(core),
-                    Sentence("Check the cables between the gateways. No manual failover is needed."))
+        yield Alarm(
+            "hold",
+            "critical",
+            _phase_text(core),
+            Sentence("Check the cables between the gateways. No manual failover is needed."),
+        )
 
 
 def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
     peer, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
-        yield Alarm("arbiter_differs", "warning",
-                    Sentence("The two gateways use the arbiter differently: %(here)s here, %(there)s on %(peer)s.",
-                             here=ARBITER_WORDS[core.arbiter.use], there=ARBITER_WORDS[peer.arbiter],
-                             peer=core.plan.peer_name),
-                    Sentence("Give HSMX_CLUSTER_ARBITER and HSMX_CLUSTER_ARBITER_REQUIRED the same values on both "
-                             "gateways."))
+        yield Alarm(
+            "arbiter_differs",
+            "warning",
+            Sentence(
+                "The two gateways use the arbiter differently: %(here)s here, %(there)s on %(peer)s.",
+                here=ARBITER_WORDS[core.arbiter.use],
+                there=ARBITER_WORDS[peer.arbiter],
+                peer=core.plan.peer_name,
+            ),
+            Sentence("Give HSMX_CLUSTER_ARBITER and HSMX_CLUSTER_ARBITER_REQUIRED the same values on both gateways."),
+        )
 
 
 def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
     down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
-        yield Alarm("peer", "critical",
-                    Sentence("%(peer)s is unreachable on every link. A failover is not possible.",
-                             peer=core.plan.peer_name),
-                    Sentence("Check that %(peer)s is powered on and its agent is running. Then check its cables.",
-                             peer=core.plan.peer_name))
+        yield Alarm(
+            "peer",
+            "critical",
+            Sentence("%(peer)s is unreachable on every link. A failover is not possible.", peer=core.plan.peer_name),
+            Sentence(
+                "Check that %(peer)s is powered on and its agent is running. Then check its cables.",
+                peer=core.plan.peer_name,
+            ),
+        )
         return
     most_s = core.plan.timing.path_down_s
     if core.peer_at is None or now - core.peer_at > most_s / 2 or now - core.contact_since <= most_s:
         return  # the peer is just leaving or returning, so single paths cannot be judged yet
     for name in down:
         yield Alarm(
-            f"path_{name}", "warning",
+            f"path_{name}",
+            "warning",
             Sentence("No heartbeats arrive over %(link)s. The other links work.", link=LINK_WORDS.get(name, name)),
             Sentence("Check the cable of interface %(port)s on both gateways.", port=core.paths[name].path.port),
         )
@@ -162,9 +224,13 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         loss = path.loss_percent(core.plan.timing.interval_s)
         if name not in down and loss > LOSS_ALARM_PERCENT:
             yield Alarm(
-                f"loss_{name}", "warning",
-                Sentence("%(loss)s %% of the heartbeats over %(link)s are lost.",
-                         loss=f"{loss:.0f}", link=LINK_WORDS.get(name, name)),
+                f"loss_{name}",
+                "warning",
+                Sentence(
+                    "%(loss)s %% of the heartbeats over %(link)s are lost.",
+                    loss=f"{loss:.0f}",
+                    link=LINK_WORDS.get(name, name),
+                ),
                 Sentence("Check the cable and the switch port."),
             )
 
@@ -175,11 +241,18 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
     being_filled = heard and not runtime.database.follower.get("filled", True)
     if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
-        yield Alarm("degraded", "critical",
-                    Sentence("Writes are confirmed by this gateway only: %(peer)s does not have them yet.",
-                             peer=core.plan.peer_name),
-                    Sentence("This ends automatically when %(peer)s is back and has caught up. If it lasts, check "
-                             "Data on the status page of %(peer)s.", peer=core.plan.peer_name))
+        yield Alarm(
+            "degraded",
+            "critical",
+            Sentence(
+                "Writes are confirmed by this gateway only: %(peer)s does not have them yet.", peer=core.plan.peer_name
+            ),
+            Sentence(
+                "This ends automatically when %(peer)s is back and has caught up. If it lasts, check "
+                "Data on the status page of %(peer)s.",
+                peer=core.plan.peer_name,
+            ),
+        )
 
 
 def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
@@ -187,18 +260,30 @@ def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
     if core.passive.waits_for_data():
         yield Alarm(
-            "stale_wait", "critical",
-            joined([Sentence("This gateway started alone and does not serve yet: %(peer)s may have newer data.",
-                             peer=peer), age]),
+            "stale_wait",
+            "critical",
+            joined(
+                [
+                    Sentence(
+                        "This gateway started alone and does not serve yet: %(peer)s may have newer data.", peer=peer
+                    ),
+                    age,
+                ]
+            ),
             Sentence("Switch %(peer)s on, or allow this gateway to serve in the advanced settings.", peer=peer)
             if core.plan.timing.stale_wait_s == NEVER
             else Sentence("Switch %(peer)s on. If it stays off, this gateway takes over automatically.", peer=peer),
-        )  # fmt: skip
+        )
     elif core.role is Role.ACTIVE and core.behind:
-        yield Alarm("stale", "critical",
-                    joined([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
-                    Sentence("Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply "
-                             "them again.", peer=peer))
+        yield Alarm(
+            "stale",
+            "critical",
+            joined([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
+            Sentence(
+                "Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply them again.",
+                peer=peer,
+            ),
+        )
 
 
 def degraded_since(core: Core) -> float | None:
@@ -243,8 +328,13 @@ def snapshot(
             "alarms": [],
             "readiness": {"ready": False, "reasons": [NO_CLUSTER]},
             "preference": None,
-            "data": {"synchronous": False, "wants_synchronous": True, "degraded_since_s": None, "follower": None,
-                     "stale": None},
+            "data": {
+                "synchronous": False,
+                "wants_synchronous": True,
+                "degraded_since_s": None,
+                "follower": None,
+                "stale": None,
+            },
             "arbiter": None,
             "counters": {},
         }
@@ -382,14 +472,20 @@ def _phase_text(core: Core) -> str:
     if core.passive.waits_for_data():
         return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
     if core.phase is Phase.WAITING and arbiter.word is ArbiterReply.DENIED:
-        return Sentence("This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s "
-                        "serve.", peer=peer)
+        return Sentence(
+            "This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s serve.", peer=peer
+        )
     if core.phase is Phase.WAITING and arbiter.use is ArbiterUse.REQUIRED and arbiter.word is ArbiterReply.SILENT:
-        return Sentence("This gateway receives no heartbeats. It stays passive because the arbiter, which is "
-                        "required, does not answer.")
+        return Sentence(
+            "This gateway receives no heartbeats. It stays passive because the arbiter, which is "
+            "required, does not answer."
+        )
     if core.phase is Phase.HOLDING and core.restart.peer_away():
-        return Sentence("This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
-                        seconds=f"{core.restart.peer_until - core.now:.0f}", peer=peer)
+        return Sentence(
+            "This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
+            seconds=f"{core.restart.peer_until - core.now:.0f}",
+            peer=peer,
+        )
     return PHASE_WORDS[core.phase]
 
 
@@ -425,8 +521,11 @@ def _readiness(core: Core, now: float) -> dict[str, Any]:
             reasons.append(Sentence("One gateway is still in its start-up delay."))
         if causes := core.peer.causes if active else frozenset(core.health.causes):
             faults = tables.in_words(causes, core.plan)
-            reasons.append(Sentence("%(peer)s is not healthy: %(faults)s.", peer=peer, faults=faults) if active
-                           else Sentence("This gateway is not healthy: %(faults)s.", faults=faults))
+            reasons.append(
+                Sentence("%(peer)s is not healthy: %(faults)s.", peer=peer, faults=faults)
+                if active
+                else Sentence("This gateway is not healthy: %(faults)s.", faults=faults)
+            )
         if core.clone_near():
             reasons.append(Sentence("Another machine uses this gateway's identity."))
         if core.role is core.peer.role:

@@ -155,9 +155,11 @@ def advertised_of(settings: Settings) -> dict[str, Advertisement]:
         prefixes[network] = Prefix(network, autonomous)
         dns = (lan.dns,) if isinstance(lan.dns, IPv6Address) else ()
         found[lan.port] = Advertisement(
-            tuple(prefixes.values()), before.managed or lan.advertise == "dhcp",
-            before.other or lan.advertise == "stateless-dhcp", tuple(dict.fromkeys((*before.dns, *dns))),
-        )  # fmt: skip
+            tuple(prefixes.values()),
+            before.managed or lan.advertise == "dhcp",
+            before.other or lan.advertise == "stateless-dhcp",
+            tuple(dict.fromkeys((*before.dns, *dns))),
+        )
     return found
 
 
@@ -204,9 +206,15 @@ def ethernet_paths(membership: Membership) -> list[EthernetPlan]:
 
 
 def core_plan(
-    membership: Membership, udp_port: int, peer_macs: Mapping[str, str], data: bool = False, synchronous: bool = True,
-    services: bool = False, checks: tuple[str, ...] = (), arbiter: ArbiterUse = ArbiterUse.NONE,
-) -> Plan:  # fmt: skip
+    membership: Membership,
+    udp_port: int,
+    peer_macs: Mapping[str, str],
+    data: bool = False,
+    synchronous: bool = True,
+    services: bool = False,
+    checks: tuple[str, ...] = (),
+    arbiter: ArbiterUse = ArbiterUse.NONE,
+) -> Plan:
     """Return the settings that the core needs. :class:`Plan` describes the parameters."""
     settings = membership.settings
     peer = settings.peer_of(membership.node_id)

@@ -62,8 +62,12 @@ class UdpPath:
             connection.bind((self.ends.local, self.ends.port))
             connection.connect((self.ends.remote, self.ends.port))
         except OSError as error:
-            self.problem = Sentence("%(address)s on %(device)s: %(cause)s", address=self.ends.local,
-                                    device=self.ends.device, cause=cause_of(error))
+            self.problem = Sentence(
+                "%(address)s on %(device)s: %(cause)s",
+                address=self.ends.local,
+                device=self.ends.device,
+                cause=cause_of(error),
+            )
             connection.close()
             return False
         self._socket, self._inbox, self.problem = connection, Inbox(connection), ""

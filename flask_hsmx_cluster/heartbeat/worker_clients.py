@@ -118,8 +118,9 @@ class DatabaseClient:
                 return [events.DataKept(ok and bool(result["kept"]))]
             case "yield":
                 confirmed = ok and bool(result["confirmed"])
-                return [events.DataYielded(confirmed,
-                                           text or ("" if confirmed else Sentence("the operation timed out")))]
+                return [
+                    events.DataYielded(confirmed, text or ("" if confirmed else Sentence("the operation timed out")))
+                ]
             case "set_synchronous":
                 return [events.SynchronousSet(bool(result["on"]) if ok else None)]
         return []
@@ -128,7 +129,8 @@ class DatabaseClient:
         """Log failures and recoveries. Alarms are raised elsewhere."""
         if problem:
             self._trouble.setdefault(
-                verb, Trouble(log, f"The database accepts {verb} again"),
+                verb,
+                Trouble(log, f"The database accepts {verb} again"),
             ).failed(f"The database refused {verb}: {problem}")
         elif verb in self._trouble:
             self._trouble[verb].over()
@@ -183,7 +185,12 @@ class ServicesClient:
 
     def _send_stage(self, at: float) -> bool:
         return self._link is not None and self._link.send(
-            "stage", at, stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter,
+            "stage",
+            at,
+            stage=self._stage,
+            turn=self._turn,
+            reason=self._reason,
+            term=self._term.counter,
             released=self._released,
         )
 

@@ -114,15 +114,23 @@ class Archive:
 
         def write(db: sqlite3.Connection) -> None:
             number = _number(db, node)
-            db.executemany("INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)", [
-                (number, event["id"], at, event["kind"], event["severity"], json.dumps([event, keys_in(event)]))
-                for at, event in events
-            ])  # fmt: skip
-            db.executemany(f"INSERT OR IGNORE INTO sample VALUES (?{', ?' * len(Sample._fields)})",
-                           [(number, *sample) for sample in samples])  # fmt: skip
+            db.executemany(
+                "INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)",
+                [
+                    (number, event["id"], at, event["kind"], event["severity"], json.dumps([event, keys_in(event)]))
+                    for at, event in events
+                ],
+            )
+            db.executemany(
+                f"INSERT OR IGNORE INTO sample VALUES (?{', ?' * len(Sample._fields)})",
+                [(number, *sample) for sample in samples],
+            )
             for table in (table for table, rows in zip(KEPT, (events, samples), strict=True) if rows):
-                db.execute(f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
-                           "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)", (number, KEPT[table]))  # fmt: skip
+                db.execute(
+                    f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
+                    "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)",
+                    (number, KEPT[table]),
+                )
             if events or any(sample.edge for sample in samples):
                 self.changes += 1
 
@@ -159,15 +167,18 @@ class Archive:
 
     def heads(self) -> list[Head]:
         """Return all events, by gateway and id."""
-        query = ("SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
-                 f"WHERE {_SOUND} ORDER BY gateway, id")  # fmt: skip
+        query = (
+            "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
+            f"WHERE {_SOUND} ORDER BY gateway, id"
+        )
         return self._use(lambda db: list(map(Head._make, db.execute(query))))
 
     def bodies(self, heads: Iterable[Head]) -> dict[Head, Json]:
         """Return events as the verb ``events`` of their gateway shows them."""
         query, wanted = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?", list(heads)
-        return self._use(lambda db: {head: _event(body) for head in wanted
-                                     for [body] in db.execute(query, (head.node, head.id))})  # fmt: skip
+        return self._use(
+            lambda db: {head: _event(body) for head in wanted for [body] in db.execute(query, (head.node, head.id))}
+        )
 
     def events_after(self, node: str, after: int, most_bytes: int) -> list[Json]:
         """Return a gateway's events after an id, oldest first, as many as fit."""
@@ -193,8 +204,13 @@ class Archive:
     def aggregated(self, since: float, until: float, step_s: int) -> list[Any]:
         """Return for each step with samples: its number, then the mean and the maximum of each metric."""
         values = ", ".join(f"round(avg({name}), 3), max({name})" for name in METRICS)
-        return self._rows(f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
-                          "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step", since, until, step_s)  # fmt: skip
+        return self._rows(
+            f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
+            "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step",
+            since,
+            until,
+            step_s,
+        )
 
     def _samples(self, condition: str, *values: object) -> list[Sample]:
         query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_SOUND} AND {condition}"
@@ -218,10 +234,11 @@ class Archive:
                 return self._transaction(work)
             except (sqlite3.Error, OSError) as error:
                 raise RequestRefused(
-                    Sentence("The history file %(path)s cannot be used: %(cause)s.",
-                             path=self.path, cause=cause_of(error)),
+                    Sentence(
+                        "The history file %(path)s cannot be used: %(cause)s.", path=self.path, cause=cause_of(error)
+                    ),
                     Sentence("Check whether the disk is full or read-only."),
-                ) from None  # fmt: skip
+                ) from None
 
     def _transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
         os.close(os.open(self.path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
@@ -240,8 +257,9 @@ def _newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float
 
 def _number(db: sqlite3.Connection, node: str) -> int:
     """Return a gateway's number in the file. A new gateway replaces the one whose last sample is the oldest."""
-    numbers: dict[str, int] = dict(db.execute(
-        "SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC"))
+    numbers: dict[str, int] = dict(
+        db.execute("SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC")
+    )
     if node in numbers:
         return numbers[node]
     for number in list(numbers.values())[MAX_GATEWAYS - 1 :]:

@@ -22,8 +22,9 @@ from .config import INCIDENT_ID, SPANS
 
 #: Polling interval for events, s.
 WATCH_INTERVAL_S = 2.0
-_span = click.option("--span", type=click.Choice(list(SPANS)), default="day", show_default=True,
-                     help="24 hours, 7 days or 30 days.")  # fmt: skip
+_span = click.option(
+    "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="24 hours, 7 days or 30 days."
+)
 
 
 @command
@@ -47,6 +48,7 @@ def events(limit: int, before: int | None, as_json: bool) -> None:
 @click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
+
     def show(_sender: object, **event: object) -> None:
         say(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
 
@@ -130,8 +132,11 @@ def graphs(span: str, as_json: bool) -> None:
 
 
 @command
-@click.option("--output", type=click.Path(dir_okay=False, path_type=Path),
-              help="The file to write. By default it is named after the time.")  # fmt: skip
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="The file to write. By default it is named after the time.",
+)
 def support(output: Path | None, as_json: bool) -> None:
     """Write one file for support.
 
@@ -147,8 +152,9 @@ def support(output: Path | None, as_json: bool) -> None:
     try:
         file_io.write(path, json.dumps(found, indent=1))
     except OSError as error:
-        raise RequestRefused(f"{path} cannot be written: {cause_of(error)}.",
-                             "Name another place with --output.") from None  # fmt: skip
+        raise RequestRefused(
+            f"{path} cannot be written: {cause_of(error)}.", "Name another place with --output."
+        ) from None
     if as_json:
         return print_json({"file": str(path), "missing": found["missing"]})
     say(f"Wrote {path}.")

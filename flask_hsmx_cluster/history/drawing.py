@@ -39,8 +39,11 @@ class Axis:
         step = {"day": timedelta(hours=3), "week": timedelta(days=1), "month": timedelta(days=4)}[self._span]
         midnight = local_time(self._since).replace(hour=0, minute=0, second=0, microsecond=0)
         times = [(midnight + step * count).timestamp() for count in range(18)]
-        return [Tick(self.x(at), format_time(at, "time" if self._span == "day" else "day"), count % 2 == 1)
-                for count, at in enumerate(times) if 4 < self.x(at) < 96]  # fmt: skip
+        return [
+            Tick(self.x(at), format_time(at, "time" if self._span == "day" else "day"), count % 2 == 1)
+            for count, at in enumerate(times)
+            if 4 < self.x(at) < 96
+        ]
 
     def bars(self, periods: list[Json]) -> list[Json]:
         """Return a lane's periods with ``x`` and ``width``, the short ones last so that they are on top."""

@@ -27,17 +27,29 @@ def versions(firmware: str) -> Json:
         with suppress(metadata.PackageNotFoundError):
             libraries[name] = metadata.version(name)
     return {
-        "extension": __version__, "protocol": PROTOCOL, "firmware": firmware,
-        "python": platform.python_version(), "kernel": platform.release(), "machine": platform.machine(),
-        "sqlite": sqlite3.sqlite_version, "libraries": libraries,
+        "extension": __version__,
+        "protocol": PROTOCOL,
+        "firmware": firmware,
+        "python": platform.python_version(),
+        "kernel": platform.release(),
+        "machine": platform.machine(),
+        "sqlite": sqlite3.sqlite_version,
+        "libraries": libraries,
         "clock": wall_time(),
-    }  # fmt: skip
+    }
 
 
 def journal() -> list[str]:
     """Return the last lines of the unit's journal; none if this user may not read it."""
-    command = ["journalctl", "--quiet", "--no-pager", "--utc", "--output=short-iso-precise", f"--unit={UNIT}",
-               f"--lines={JOURNAL_LINES}"]  # fmt: skip
+    command = [
+        "journalctl",
+        "--quiet",
+        "--no-pager",
+        "--utc",
+        "--output=short-iso-precise",
+        f"--unit={UNIT}",
+        f"--lines={JOURNAL_LINES}",
+    ]
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
     except (OSError, subprocess.SubprocessError):

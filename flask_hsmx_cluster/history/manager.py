@@ -72,10 +72,13 @@ class HistoryManager(Manager):
             self._more |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
         except ClusterError as error:
             if isinstance(error, PeerUnavailable) or error.message != NOT_UNDERSTOOD:
-                return Sentence("The latest events of %(peer)s may be missing. %(why)s",
-                                peer=peer["name"], why=error.message)  # fmt: skip
-            return Sentence("%(peer)s runs an older version and shares no history. Its own events page shows its "
-                            "events.", peer=peer["name"])  # fmt: skip
+                return Sentence(
+                    "The latest events of %(peer)s may be missing. %(why)s", peer=peer["name"], why=error.message
+                )
+            return Sentence(
+                "%(peer)s runs an older version and shares no history. Its own events page shows its events.",
+                peer=peer["name"],
+            )
         return ""
 
     def refresh(self, wait: bool = False) -> str:
@@ -125,15 +128,22 @@ class HistoryManager(Manager):
         bodies = self.archive.bodies({event for entry in shown for event in entry.telling})
         records = [*(self._record(node, heads) for node, _ in gateways), Record((), (), 0.0)]
         return {
-            "since": iso(since), "until": iso(until),
-            "lanes": [{"node_id": node, "name": name,
-                       "periods": timeline.lane(records[index], records[1 - index], since, until)}
-                      for index, (node, name) in enumerate(gateways)],
+            "since": iso(since),
+            "until": iso(until),
+            "lanes": [
+                {
+                    "node_id": node,
+                    "name": name,
+                    "periods": timeline.lane(records[index], records[1 - index], since, until),
+                }
+                for index, (node, name) in enumerate(gateways)
+            ],
             "marks": [{**entry.summary(bodies), "more": more} for entry, more in marks],
             "last_failover": last.summary(bodies) if last else None,
-            "incidents": [entry.summary(bodies) for entry in earlier[:limit]], "total": len(found),
+            "incidents": [entry.summary(bodies) for entry in earlier[:limit]],
+            "total": len(found),
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
-        }  # fmt: skip
+        }
 
     def _record(self, node: str, heads: Sequence[Head]) -> Record:
         edges, events = self.archive.edges(node), [event for event in heads if event.node == node]
@@ -161,14 +171,26 @@ class HistoryManager(Manager):
             body = bodies[head]
             size += sum(len(ascii(text)) for text in (body["text"], *body["evidence"]))
             if size <= MAX_STORY_SIZE:
-                shown.append({"offset_ms": 0, **body, "user": body.get("user") or "", "at": iso(head.at),
-                              "node_id": head.node, "lead": head == incident.lead})  # fmt: skip
+                shown.append(
+                    {
+                        "offset_ms": 0,
+                        **body,
+                        "user": body.get("user") or "",
+                        "at": iso(head.at),
+                        "node_id": head.node,
+                        "lead": head == incident.lead,
+                    }
+                )
         return {
-            **incident.summary(bodies), "events": shown, "omitted": len(around) - len(shown),
-            "gateways": [name for _, name in self.gateways()], "clock": self._cluster.config.node_name,
+            **incident.summary(bodies),
+            "events": shown,
+            "omitted": len(around) - len(shown),
+            "gateways": [name for _, name in self.gateways()],
+            "clock": self._cluster.config.node_name,
             "previous": next((entry.events[0].link for entry in reversed(found) if entry.at < incident.at), None),
-            "next": next((entry.events[0].link for entry in found if entry.at > incident.at), None), "problem": problem,
-        }  # fmt: skip
+            "next": next((entry.events[0].link for entry in found if entry.at > incident.at), None),
+            "problem": problem,
+        }
 
     def graphs(self, span: str) -> Json:
         """Return mean and maximum of each metric for each step in which either gateway took a sample."""
@@ -177,11 +199,19 @@ class HistoryManager(Manager):
         since, until = chosen.window(time.time())
         rows = self.archive.aggregated(since, until, chosen.step_s)
         return {
-            "span": span, "since": iso(since), "until": iso(until), "step_s": chosen.step_s,
-            "series": {name: [{"at": iso(since + row[0] * chosen.step_s), "mean": row[at], "max": row[at + 1]}
-                              for row in rows if row[at] is not None]
-                       for name, at in zip(METRICS, range(1, 2 * len(METRICS), 2), strict=True)},
-        }  # fmt: skip
+            "span": span,
+            "since": iso(since),
+            "until": iso(until),
+            "step_s": chosen.step_s,
+            "series": {
+                name: [
+                    {"at": iso(since + row[0] * chosen.step_s), "mean": row[at], "max": row[at + 1]}
+                    for row in rows
+                    if row[at] is not None
+                ]
+                for name, at in zip(METRICS, range(1, 2 * len(METRICS), 2), strict=True)
+            },
+        }
 
 
 def _not_heard(peer: Json) -> str:
@@ -197,7 +227,9 @@ def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incid
     if event is None:
         raise RequestRefused(
             Sentence("This gateway has no record of incident %(link)s.", link=link),
-            Sentence("Check the link, or open it on the other gateway. The last %(count)s events of each gateway are "
-                     "kept.", count=KEPT["event"]),
-        )  # fmt: skip
+            Sentence(
+                "Check the link, or open it on the other gateway. The last %(count)s events of each gateway are kept.",
+                count=KEPT["event"],
+            ),
+        )
     return next((entry for entry in found if entry.at <= event.at <= entry.events[-1].at), Incident([event], []))

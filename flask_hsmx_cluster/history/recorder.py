@@ -119,9 +119,11 @@ class Recorder:
             booted = boot_time_s() < time.time() - at
             minutes = max(1, math.ceil((self._started - at) / 60))
             self._cluster.store.record(
-                "started", "info", Sentence("The gateway has booted") if booted else Sentence("The agent has started"),
+                "started",
+                "info",
+                Sentence("The gateway has booted") if booted else Sentence("The agent has started"),
                 [Sentence("the agent had not run for up to %(minutes)s min", minutes=minutes)],
-            )  # fmt: skip
+            )
         return number, at
 
     def copy_own(self, pages: int) -> bool:
@@ -185,8 +187,10 @@ class Recorder:
         try:
             page = read(_Page, reply)
         except ValueError:
-            raise PeerUnavailable(Sentence("The other gateway's history cannot be read."),
-                                  Sentence("Install the same version on both gateways.")) from None  # fmt: skip
+            raise PeerUnavailable(
+                Sentence("The other gateway's history cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
         # As in NTP. An offset within the measurement error counts as 0, because both clocks may be exact.
         least, most = page["sent"] - answered, page["received"] - asked
         offset = 0.0 if least <= 0 <= most else (least + most) / 2
@@ -212,16 +216,19 @@ class Recorder:
         try:
             after = read(_Cursors, arguments)
         except ValueError:
-            raise RequestRefused(Sentence("The request for the history cannot be read."),
-                                 Sentence("Install the same version on both gateways.")) from None  # fmt: skip
+            raise RequestRefused(
+                Sentence("The request for the history cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
         with suppress(ClusterError):  # a full disk: the rows that are there are still of use
             self.copy_own(pages=2)
         return {
             "newest": self._archive.cursors(node),
             "events": self._archive.events_after(node, after["event"], PAGE_BYTES),
             "samples": self._archive.samples_after(node, after["sample"], PAGE_SAMPLES),
-            "received": received, "sent": time.time(),
-        }  # fmt: skip
+            "received": received,
+            "sent": time.time(),
+        }
 
 
 def _values(seen: Json) -> tuple[float | None, float | None, int | None, int | None]:

@@ -30,8 +30,17 @@ MEMORY_LINES = 500
 #: Limits in bytes of JSON: of a page of events, and of any part.
 EVENTS_BYTES, PART_BYTES = 400_000, 600_000
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
-SHOWN_KEYS = ("state_dir", "http_port", "heartbeat_port", "log_level", "synchronous", "conntrack", "own_addresses",
-              "firewall", "https")  # fmt: skip
+SHOWN_KEYS = (
+    "state_dir",
+    "http_port",
+    "heartbeat_port",
+    "log_level",
+    "synchronous",
+    "conntrack",
+    "own_addresses",
+    "firewall",
+    "https",
+)
 
 
 class RecentLog(logging.Handler):
@@ -59,14 +68,21 @@ class Support:
     """
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, history: HistoryManager, status: Callable[[], Json],
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        history: HistoryManager,
+        status: Callable[[], Json],
         settings: Callable[[], Json],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._cluster, self._rpc, self._history = cluster, rpc, history
         self._parts: dict[str, Callable[[], Any]] = {
-            "versions": lambda: machine.versions(self._cluster.config.firmware_version), "status": status,
-            "settings": lambda: without_tokens(settings()), "configuration": self._configuration, "journal": _journal,
-        }  # fmt: skip
+            "versions": lambda: machine.versions(self._cluster.config.firmware_version),
+            "status": status,
+            "settings": lambda: without_tokens(settings()),
+            "configuration": self._configuration,
+            "journal": _journal,
+        }
         self._former: dict[str, set[str]] = {}  # secrets by revision: parsing many aliases for each part is slow
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
         rpc.handle("support", lambda _sender, arguments: self._own(arguments.get("part")))
@@ -84,21 +100,26 @@ class Support:
         if not peer:
             return self._own(part)
         if (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") == "unknown":
-            raise PeerUnavailable(Sentence("The other gateway is unreachable."),
-                                  Sentence("Download the support file again when it is back."))  # fmt: skip
+            raise PeerUnavailable(
+                Sentence("The other gateway is unreachable."),
+                Sentence("Download the support file again when it is back."),
+            )
         return self._redacted(self._rpc.ask("support", 8.0, part=part).get("content"))
 
     def _own(self, part: object) -> Json:
         if part not in SUPPORT_PARTS or part not in self._parts:
-            raise RequestRefused(Sentence("The support file has no such part."),
-                                 Sentence("Install the same version on both gateways."))  # fmt: skip
+            raise RequestRefused(
+                Sentence("The support file has no such part."), Sentence("Install the same version on both gateways.")
+            )
         return self._redacted(self._parts[str(part)]())
 
     def _redacted(self, content: Any) -> Json:
         found = {"content": redacted(content, self._secrets())}
         if len(json.dumps(found)) > PART_BYTES:
-            raise RequestRefused(Sentence("This part is too large for the support file."),
-                                 Sentence("Print it with the command of the same name on its gateway."))  # fmt: skip
+            raise RequestRefused(
+                Sentence("This part is too large for the support file."),
+                Sentence("Print it with the command of the same name on its gateway."),
+            )
         return found
 
     def _secrets(self) -> set[str]:

@@ -129,8 +129,13 @@ def _gateway(call: Callable[..., Json], node: Json, peer: bool, missing: list[Js
     if peer and found["status"] is None:
         found["versions"] = found["versions"] or {"extension": node.get("version"), "firmware": node.get("firmware")}
     if peer and found["status"] is None and found["events"] is not None:
-        missing.append({"gateway": node["name"], "part": "latest events",
-                        "why": "Only the events that were copied from this gateway earlier are included."})  # fmt: skip
+        missing.append(
+            {
+                "gateway": node["name"],
+                "part": "latest events",
+                "why": "Only the events that were copied from this gateway earlier are included.",
+            }
+        )
     if isinstance(found["journal"], dict) and not found["journal"].get("systemd"):
         missing.append({"gateway": node["name"], "part": "systemd journal", "why": NO_JOURNAL})
     return found

@@ -56,11 +56,16 @@ def outage_method(incident: Json) -> str:
     if measured is None:
         return _("No outage was measured. A gateway measures it when it takes over from a gateway that it has heard.")
     if measured["until"] == "decision":
-        return _("Measured by %(name)s, from the other gateway's last heartbeat until the decision to take over. "
-                 "Moving the virtual IPs and starting the services took additional time.", name=measured["node"])
-    return _("Measured by %(name)s, from the last sign that the other gateway was active until the virtual IPs were "
-             "announced. Guests may have waited longer if the fault began earlier, or if a service started later.",
-             name=measured["node"])  # fmt: skip
+        return _(
+            "Measured by %(name)s, from the other gateway's last heartbeat until the decision to take over. "
+            "Moving the virtual IPs and starting the services took additional time.",
+            name=measured["node"],
+        )
+    return _(
+        "Measured by %(name)s, from the last sign that the other gateway was active until the virtual IPs were "
+        "announced. Guests may have waited longer if the fault began earlier, or if a service started later.",
+        name=measured["node"],
+    )
 
 
 def mark(incident: Json) -> str:
@@ -68,8 +73,9 @@ def mark(incident: Json) -> str:
     label = _("%(time)s: %(title)s", time=format_time(incident["at"]), title=title(incident))
     if not incident["more"]:
         return label
-    return ngettext("%(label)s, and %(n)s more incident", "%(label)s, and %(n)s more incidents", incident["more"],
-                    label=label)  # fmt: skip
+    return ngettext(
+        "%(label)s, and %(n)s more incident", "%(label)s, and %(n)s more incidents", incident["more"], label=label
+    )
 
 
 def lane(found: Json) -> str:
@@ -77,8 +83,11 @@ def lane(found: Json) -> str:
     totals = dict.fromkeys(states(), 0.0)
     for period in found["periods"]:
         totals[period["state"]] += seconds_between(period["since"], period["until"])
-    parts = [_("%(state)s: %(time)s", state=states()[state], time=duration(total))
-             for state, total in totals.items() if total]  # fmt: skip
+    parts = [
+        _("%(state)s: %(time)s", state=states()[state], time=duration(total))
+        for state, total in totals.items()
+        if total
+    ]
     return "; ".join(parts)
 
 
@@ -87,10 +96,10 @@ def clock_notes(incident: Json) -> list[str]:
     offsets = {event["node"]: event["offset_ms"] for event in incident["events"] if event["offset_ms"]}
     return [
         _("The clock of %(name)s was %(time)s ahead. Its times are corrected.", name=name, time=milliseconds(ms))
-        if ms > 0 else
-        _("The clock of %(name)s was %(time)s behind. Its times are corrected.", name=name, time=milliseconds(-ms))
+        if ms > 0
+        else _("The clock of %(name)s was %(time)s behind. Its times are corrected.", name=name, time=milliseconds(-ms))
         for name, ms in offsets.items()
-    ]  # fmt: skip
+    ]
 
 
 def relative(event: Json, incident: Json) -> str:
@@ -169,64 +178,116 @@ def _alarm_subject(key: str) -> str:
 
 
 _KINDS = {
-    "active": Sentence("Became active"), "passive": Sentence("Became passive"),
-    "announced": Sentence("Virtual IPs announced"), "started": Sentence("Agent started"),
+    "active": Sentence("Became active"),
+    "passive": Sentence("Became passive"),
+    "announced": Sentence("Virtual IPs announced"),
+    "started": Sentence("Agent started"),
     "both_active": Sentence("Both gateways were active (split-brain)"),
     "double": Sentence("Virtual IP used by both gateways"),
     "hold": Sentence("Other gateway unreachable, address still in use"),
-    "hold_ended": Sentence("Other gateway reachable again"), "wait": Sentence("Waiting to take over"),
-    "handover_failed": Sentence("Failover failed"), "late": Sentence("Agent ran late"),
-    "stall": Sentence("Heartbeats delayed"), "peer_lost": Sentence("Other gateway lost"),
-    "peer_back": Sentence("Other gateway is back"), "peer_stopped": Sentence("Other gateway's agent stopped"),
-    "peer_restarts": Sentence("Other gateway's agent restarts"), "maintenance": Sentence("Maintenance"),
-    "conflict": Sentence("Address conflict"), "data_late": Sentence("Database was slow to take over"),
-    "data_not_writable": Sentence("Database not writable"), "data_stale": Sentence("Data may be outdated"),
-    "data_not_kept": Sentence("Writes refused briefly"), "degraded": Sentence("Writes confirmed by one gateway only"),
-    "synchronous": Sentence("Writes confirmed by both gateways"), "copy_begun": Sentence("Initial copy started"),
-    "copy_done": Sentence("Initial copy complete"), "follow_failed": Sentence("Replication failed"),
-    "rejoined": Sentence("Resync complete"), "quarantined": Sentence("Rows quarantined"),
-    "reapplied": Sentence("Quarantined rows applied again"), "discarded": Sentence("Quarantined rows discarded"),
-    "restored": Sentence("Rows returned to quarantine"), "aside_deleted": Sentence("Archived data deleted"),
-    "files_aside": Sentence("Files archived"), "files_allowed": Sentence("File deletions approved"),
-    "verified": Sentence("Data compared: equal"), "verify_differs": Sentence("Data compared: different"),
-    "verify_failed": Sentence("Data comparison failed"), "replaced": Sentence("Other gateway replaced"),
-    "was_replaced": Sentence("Replaced by another gateway"), "services_late": Sentence("Services were slow"),
-    "service_failed": Sentence("Service failed"), "pppoe_up": Sentence("PPPoE connected"),
-    "pppoe_down": Sentence("PPPoE disconnected"), "pppoe_command": Sentence("PPPoE command"),
-    "clone": Sentence("Cloned gateway"), "clone_alive": Sentence("Cloned gateway"),
-    "foreign_machine": Sentence("Disk from another machine"), "created": Sentence("Cluster created"),
-    "joined": Sentence("Gateway joined"), "left": Sentence("Gateway left"),
-    "pairing_attempt": Sentence("Pairing failed"), "preflight": Sentence("Check reported a problem"),
-    "settings": Sentence("Settings changed"), "settings_pending": Sentence("Settings not delivered yet"),
-    "settings_refused": Sentence("Settings refused"), "settings_conflict": Sentence("Settings conflict"),
-    "settings_confirmed": Sentence("Settings confirmed"), "settings_reverted": Sentence("Settings reverted"),
-    "applied": Sentence("Settings applied"), "apply_failed": Sentence("Settings not applied"),
-    "restore_failed": Sentence("Settings not restored"), "mended": Sentence("Address repaired"),
-    "mend_failed": Sentence("Address not repaired"), "own_addresses": Sentence("Own addresses changed"),
+    "hold_ended": Sentence("Other gateway reachable again"),
+    "wait": Sentence("Waiting to take over"),
+    "handover_failed": Sentence("Failover failed"),
+    "late": Sentence("Agent ran late"),
+    "stall": Sentence("Heartbeats delayed"),
+    "peer_lost": Sentence("Other gateway lost"),
+    "peer_back": Sentence("Other gateway is back"),
+    "peer_stopped": Sentence("Other gateway's agent stopped"),
+    "peer_restarts": Sentence("Other gateway's agent restarts"),
+    "maintenance": Sentence("Maintenance"),
+    "conflict": Sentence("Address conflict"),
+    "data_late": Sentence("Database was slow to take over"),
+    "data_not_writable": Sentence("Database not writable"),
+    "data_stale": Sentence("Data may be outdated"),
+    "data_not_kept": Sentence("Writes refused briefly"),
+    "degraded": Sentence("Writes confirmed by one gateway only"),
+    "synchronous": Sentence("Writes confirmed by both gateways"),
+    "copy_begun": Sentence("Initial copy started"),
+    "copy_done": Sentence("Initial copy complete"),
+    "follow_failed": Sentence("Replication failed"),
+    "rejoined": Sentence("Resync complete"),
+    "quarantined": Sentence("Rows quarantined"),
+    "reapplied": Sentence("Quarantined rows applied again"),
+    "discarded": Sentence("Quarantined rows discarded"),
+    "restored": Sentence("Rows returned to quarantine"),
+    "aside_deleted": Sentence("Archived data deleted"),
+    "files_aside": Sentence("Files archived"),
+    "files_allowed": Sentence("File deletions approved"),
+    "verified": Sentence("Data compared: equal"),
+    "verify_differs": Sentence("Data compared: different"),
+    "verify_failed": Sentence("Data comparison failed"),
+    "replaced": Sentence("Other gateway replaced"),
+    "was_replaced": Sentence("Replaced by another gateway"),
+    "services_late": Sentence("Services were slow"),
+    "service_failed": Sentence("Service failed"),
+    "pppoe_up": Sentence("PPPoE connected"),
+    "pppoe_down": Sentence("PPPoE disconnected"),
+    "pppoe_command": Sentence("PPPoE command"),
+    "clone": Sentence("Cloned gateway"),
+    "clone_alive": Sentence("Cloned gateway"),
+    "foreign_machine": Sentence("Disk from another machine"),
+    "created": Sentence("Cluster created"),
+    "joined": Sentence("Gateway joined"),
+    "left": Sentence("Gateway left"),
+    "pairing_attempt": Sentence("Pairing failed"),
+    "preflight": Sentence("Check reported a problem"),
+    "settings": Sentence("Settings changed"),
+    "settings_pending": Sentence("Settings not delivered yet"),
+    "settings_refused": Sentence("Settings refused"),
+    "settings_conflict": Sentence("Settings conflict"),
+    "settings_confirmed": Sentence("Settings confirmed"),
+    "settings_reverted": Sentence("Settings reverted"),
+    "applied": Sentence("Settings applied"),
+    "apply_failed": Sentence("Settings not applied"),
+    "restore_failed": Sentence("Settings not restored"),
+    "mended": Sentence("Address repaired"),
+    "mend_failed": Sentence("Address not repaired"),
+    "own_addresses": Sentence("Own addresses changed"),
     "own_addresses_restored": Sentence("Own addresses restored"),
-    "own_addresses_failed": Sentence("Own addresses not set"), "release_failed": Sentence("Virtual IPs not released"),
-    "renew_failed": Sentence("Lease not renewed"), "clock_step": Sentence("Clock set"),
-    "term_not_on_disk": Sentence("Disk error"), "terms_not_reserved": Sentence("Disk error"),
-    "terms_used_up": Sentence("Term counter exhausted"), "reign_not_remembered": Sentence("Term not saved"),
-    "reign_not_forgotten": Sentence("Term not cleared"), "certificate": Sentence("New certificate"),
-    "restart": Sentence("Agent restart"), "restart_refused": Sentence("Agent restart refused"),
-    "store_repaired": Sentence("Node store reset"), "renewal_begun": Sentence("Renewal started"),
+    "own_addresses_failed": Sentence("Own addresses not set"),
+    "release_failed": Sentence("Virtual IPs not released"),
+    "renew_failed": Sentence("Lease not renewed"),
+    "clock_step": Sentence("Clock set"),
+    "term_not_on_disk": Sentence("Disk error"),
+    "terms_not_reserved": Sentence("Disk error"),
+    "terms_used_up": Sentence("Term counter exhausted"),
+    "reign_not_remembered": Sentence("Term not saved"),
+    "reign_not_forgotten": Sentence("Term not cleared"),
+    "certificate": Sentence("New certificate"),
+    "restart": Sentence("Agent restart"),
+    "restart_refused": Sentence("Agent restart refused"),
+    "store_repaired": Sentence("Node store reset"),
+    "renewal_begun": Sentence("Renewal started"),
     "renewal_ended": Sentence("Renewal ended"),
-    "arbiter": Sentence("Arbiter"), "rehearsal_begun": Sentence("Rehearsal started"),
-    "rehearsal_passed": Sentence("Rehearsal passed"), "rehearsal_failed": Sentence("Rehearsal failed"),
-    "rehearsal_stopped": Sentence("Rehearsal stopped"), "rehearsal_dismissed": Sentence("Rehearsal alarm dismissed"),
-    "rehearsal_window": Sentence("Rehearsal window changed"), "firewall_restored": Sentence("Firewall rules restored"),
-}  # fmt: skip
+    "arbiter": Sentence("Arbiter"),
+    "rehearsal_begun": Sentence("Rehearsal started"),
+    "rehearsal_passed": Sentence("Rehearsal passed"),
+    "rehearsal_failed": Sentence("Rehearsal failed"),
+    "rehearsal_stopped": Sentence("Rehearsal stopped"),
+    "rehearsal_dismissed": Sentence("Rehearsal alarm dismissed"),
+    "rehearsal_window": Sentence("Rehearsal window changed"),
+    "firewall_restored": Sentence("Firewall rules restored"),
+}
 _ALARMS = {
-    "peer": Sentence("other gateway unreachable"), "clone": Sentence("cloned gateway"),
-    "reference": Sentence("reference addresses"), "disk": Sentence("disk nearly full"),
-    "database": Sentence("database"), "hold": Sentence("no heartbeats"),
-    "refused": Sentence("addresses rejected by the kernel"), "restart": Sentence("the other gateway's agent restarts"),
-    "stale": Sentence("data may be outdated"), "stale_wait": Sentence("waiting, data may be outdated"),
+    "peer": Sentence("other gateway unreachable"),
+    "clone": Sentence("cloned gateway"),
+    "reference": Sentence("reference addresses"),
+    "disk": Sentence("disk nearly full"),
+    "database": Sentence("database"),
+    "hold": Sentence("no heartbeats"),
+    "refused": Sentence("addresses rejected by the kernel"),
+    "restart": Sentence("the other gateway's agent restarts"),
+    "stale": Sentence("data may be outdated"),
+    "stale_wait": Sentence("waiting, data may be outdated"),
     "degraded": Sentence("writes confirmed by one gateway only"),
-    "wal_kept": Sentence("WAL kept for the other gateway"), "apply_stopped": Sentence("changes that cannot be applied"),
-    "not_following": Sentence("replication stopped"), "scopes_differ": Sentence("shared tables differ"),
-    "data_problem": Sentence("database"), "database_disk": Sentence("disk nearly full"),
-    "terms": Sentence("term counter exhausted"), "stray": Sentence("virtual IP set by another program"),
-    "routes": Sentence("shared routes"), "arbiter_differs": Sentence("arbiter settings differ"),
-}  # fmt: skip
+    "wal_kept": Sentence("WAL kept for the other gateway"),
+    "apply_stopped": Sentence("changes that cannot be applied"),
+    "not_following": Sentence("replication stopped"),
+    "scopes_differ": Sentence("shared tables differ"),
+    "data_problem": Sentence("database"),
+    "database_disk": Sentence("disk nearly full"),
+    "terms": Sentence("term counter exhausted"),
+    "stray": Sentence("virtual IP set by another program"),
+    "routes": Sentence("shared routes"),
+    "arbiter_differs": Sentence("arbiter settings differ"),
+}

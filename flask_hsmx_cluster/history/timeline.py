@@ -31,8 +31,14 @@ MAX_PERIODS = 500
 _RANKS = {"info": 0, "warning": 1, "critical": 2}
 #: What an event says about the role of its own gateway, and about the role of the other one.
 _OWN_ROLE = {"active": "active", "passive": "passive"}
-_PEER_ROLE = {"active": "passive", "passive": "active", "peer_lost": "off", "peer_stopped": "off",
-              "peer_restarts": "off", "peer_back": "passive"}  # fmt: skip
+_PEER_ROLE = {
+    "active": "passive",
+    "passive": "active",
+    "peer_lost": "off",
+    "peer_stopped": "off",
+    "peer_restarts": "off",
+    "peer_back": "passive",
+}
 #: The states of a lane by role. Any other role is ``unknown``: there is no record, or no cluster.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
 #: Where events state an outage, best first. Version 0.1.0 states only the silence before its decision.
@@ -60,8 +66,9 @@ class Record(NamedTuple):
 def lane(own: Record, other: Record, since: float, until: float) -> list[Json]:
     """Return a gateway's states over time. Where it has no record itself, the other gateway's view counts."""
     sources = _points(own, "role", _OWN_ROLE), _points(other, "peer_role", _PEER_ROLE)
-    changes = sorted(((at, source, state) for source, points in enumerate(sources) for at, state in points),
-                     key=itemgetter(0))  # fmt: skip
+    changes = sorted(
+        ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
+    )
     states, points = ["unknown", "unknown"], [(since, "unknown")]
     for at, source, state in changes:
         if at >= until:
@@ -74,8 +81,9 @@ def lane(own: Record, other: Record, since: float, until: float) -> list[Json]:
         for at, state in all_points:
             _append(points, since + (at - since) // step_s * step_s, state)
     ends = [*(at for at, _ in points[1:]), until]
-    return [{"since": iso(at), "until": iso(end), "state": state}
-            for (at, state), end in zip(points, ends, strict=True)]  # fmt: skip
+    return [
+        {"since": iso(at), "until": iso(end), "state": state} for (at, state), end in zip(points, ends, strict=True)
+    ]
 
 
 def _append(points: list[Point], at: float, state: str) -> None:
@@ -138,7 +146,8 @@ class Incident:
     def lead(self) -> Head:
         """The event that names the incident: its first takeover, else its first most severe event."""
         return next((event for event in self.moves if event.kind == "active"), None) or max(
-            self.moves or self.events, key=_rank)  # fmt: skip
+            self.moves or self.events, key=_rank
+        )
 
     @property
     def telling(self) -> list[Head]:
@@ -154,16 +163,24 @@ class Incident:
         """Return the incident as the verb ``history`` lists it."""
         lead = bodies.get(self.lead, {})
         return {
-            "id": self.events[0].link, "at": iso(self.lead.at), "failover": bool(self.moves),
-            "takeovers": sum(event.kind == "active" for event in self.moves), "severity": self.severity,
-            "kind": self.lead.kind, "node": lead.get("node", ""), "text": lead.get("text", ""),
+            "id": self.events[0].link,
+            "at": iso(self.lead.at),
+            "failover": bool(self.moves),
+            "takeovers": sum(event.kind == "active" for event in self.moves),
+            "severity": self.severity,
+            "kind": self.lead.kind,
+            "node": lead.get("node", ""),
+            "text": lead.get("text", ""),
             "outage": self._outage(bodies),
-        }  # fmt: skip
+        }
 
     def _outage(self, bodies: Mapping[Head, Json]) -> Json | None:
         for kind, pattern in _OUTAGES:
-            found = [(int(match[1]), bodies[event]["node"]) for event in self.moves if event.kind == kind
-                     and event in bodies and (match := pattern.search(bodies[event]["text"]))]  # fmt: skip
+            found = [
+                (int(match[1]), bodies[event]["node"])
+                for event in self.moves
+                if event.kind == kind and event in bodies and (match := pattern.search(bodies[event]["text"]))
+            ]
             if found:
                 ms, node = max(found)
                 return {"ms": ms, "until": "announcement" if kind == "announced" else "decision", "node": node}
@@ -253,6 +270,11 @@ def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
             del raised[event.node, event.kind]
             if event.severity == "info":  # else a restarted agent has raised it again, and no end is recorded
                 windows.append((event.at, event.at))
-    shown = {index for since, until in windows for index in range(
-        bisect_left(events, since - CONTEXT_S, key=_AT), bisect_right(events, until + CONTEXT_S, key=_AT))}  # fmt: skip
+    shown = {
+        index
+        for since, until in windows
+        for index in range(
+            bisect_left(events, since - CONTEXT_S, key=_AT), bisect_right(events, until + CONTEXT_S, key=_AT)
+        )
+    }
     return [events[index] for index in sorted(shown)]

@@ -31,9 +31,13 @@ INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
 _MAX_PROCESSES = 8192
 _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
-    ">=": lambda have, want: have >= want, "<": lambda have, want: have < want, "!=": lambda have, want: have != want,
-    "<=": lambda have, want: have <= want, ">": lambda have, want: have > want, "==": lambda have, want: have == want,
-}  # fmt: skip
+    ">=": lambda have, want: have >= want,
+    "<": lambda have, want: have < want,
+    "!=": lambda have, want: have != want,
+    "<=": lambda have, want: have <= want,
+    ">": lambda have, want: have > want,
+    "==": lambda have, want: have == want,
+}
 
 
 @dataclass(frozen=True)
@@ -67,8 +71,9 @@ class MachineReport:
         """Return the form of ``--json``: that of ``flask cluster preflight``."""
         return {
             "findings": [finding.as_dict() for step in self.steps for finding in step.findings],
-            "checked": [{"key": step.key, "step": step.title, "text": step.text, "ok": not step.failed}
-                        for step in self.steps],
+            "checked": [
+                {"key": step.key, "step": step.title, "text": step.text, "ok": not step.failed} for step in self.steps
+            ],
         }
 
 
@@ -120,14 +125,15 @@ def _ask(config: AgentConfig) -> Machine:
     except ClusterError as error:
         return Machine(config, agent_error=error)
     return Machine(
-        config, status, settings.from_dict(held["settings"]),
+        config,
+        status,
+        settings.from_dict(held["settings"]),
         tuple(Finding(**finding) for finding in preflight["findings"]),
         frozenset(check["key"] for check in preflight["checked"]),
-    )  # fmt: skip
+    )
 
 
-_NETWORK = ("address_listed", "address_missing", "link_needs_carrier", "no_carrier", "port_managed",
-            "port_missing")
+_NETWORK = ("address_listed", "address_missing", "link_needs_carrier", "no_carrier", "port_managed", "port_missing")
 _FIREWALL = ("firewall_anybody", "firewall_range", "port_closed", "ports_untried")
 
 
@@ -159,8 +165,11 @@ def _package(requirement: str) -> Iterator[Finding]:
         return
     for operator, version in re.findall(r"([<>=!]=?)\s*([\d.]+)", bounds):
         if operator in _OPERATORS and not _OPERATORS[operator](_numbers(present), _numbers(version)):
-            yield Finding("package", f"The Python package {name} has the unsupported version {present}.",
-                          f"pip install '{name}{bounds}'")
+            yield Finding(
+                "package",
+                f"The Python package {name} has the unsupported version {present}.",
+                f"pip install '{name}{bounds}'",
+            )
             return
 
 
@@ -180,9 +189,12 @@ def check_agent(here: Machine) -> list[Finding]:
 
 def _unit(here: Machine) -> Iterator[Finding]:
     if machine.NONLOCAL_BIND.read_text().strip() != "1":
-        yield Finding("nonlocal_bind",
-                      "PostgreSQL will not listen on a link that gets its address after PostgreSQL has started.",
-                      INSTALL, blocking=False)
+        yield Finding(
+            "nonlocal_bind",
+            "PostgreSQL will not listen on a link that gets its address after PostgreSQL has started.",
+            INSTALL,
+            blocking=False,
+        )
     try:
         text = run("systemctl", "cat", unit.NAME)
     except ClusterError:
@@ -190,8 +202,12 @@ def _unit(here: Machine) -> Iterator[Finding]:
         return
     for key, present, wanted in unit.differences(text):
         why = f": {unit.WHY[key]}" if key in unit.WHY else ""
-        yield Finding("unit_old", f"The agent's unit has {key}={present}, but this version needs {wanted}{why}.",
-                      INSTALL, blocking=False)
+        yield Finding(
+            "unit_old",
+            f"The agent's unit has {key}={present}, but this version needs {wanted}{why}.",
+            INSTALL,
+            blocking=False,
+        )
     if here.held is not None and here.held.pppoe and unit.forbids_setuid(text):
         yield Finding("unit_pppoe", "The agent's unit does not allow it to start pppd.", f"{INSTALL} --pppoe")
     try:
@@ -205,8 +221,12 @@ def _agent(here: Machine) -> Iterator[Finding]:
         error = here.agent_error or AgentUnavailable("The agent does not answer.")
         yield Finding("agent_silent", error.message, f"{error.remedy} Its log: journalctl -u hsmx-cluster-agent")
     elif (runs := here.status["node"]["version"]) != __version__:
-        yield Finding("agent_old", f"The running agent is version {runs}, but version {__version__} is installed.",
-                      "systemctl reload hsmx-cluster-agent", blocking=False)
+        yield Finding(
+            "agent_old",
+            f"The running agent is version {runs}, but version {__version__} is installed.",
+            "systemctl reload hsmx-cluster-agent",
+            blocking=False,
+        )
 
 
 def check_web(here: Machine) -> list[Finding]:
@@ -216,9 +236,12 @@ def check_web(here: Machine) -> list[Finding]:
 
 def _web_users(config: AgentConfig) -> Iterator[Finding]:
     if 0 in config.allowed_uids:
-        yield Finding("web_root",
-                      f"{ConfigVars.ALLOWED_UIDS} includes root, so a flaw in the web app would give root access.",
-                      "Run the web app as a dedicated user, and list that user instead.", blocking=False)
+        yield Finding(
+            "web_root",
+            f"{ConfigVars.ALLOWED_UIDS} includes root, so a flaw in the web app would give root access.",
+            "Run the web app as a dedicated user, and list that user instead.",
+            blocking=False,
+        )
     try:
         group = grp.getgrgid(os.stat(config.control_socket).st_gid)
     except (OSError, KeyError):
@@ -227,16 +250,25 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
         try:
             user = pwd.getpwuid(uid)
         except KeyError:
-            yield Finding("web_user",
-                          f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this machine.",
-                          "Correct it.")
+            yield Finding(
+                "web_user",
+                f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this machine.",
+                "Correct it.",
+            )
             continue
         if group.gr_gid not in os.getgrouplist(user.pw_name, user.pw_gid):
-            yield Finding("web_group", f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
-                          f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.")  # fmt: skip
+            yield Finding(
+                "web_group",
+                f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
+                f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.",
+            )
         elif old := _without_group(uid, group.gr_gid):
-            yield Finding("web_group", f"{old} was started before its user was added to the group {group.gr_name}.",
-                          "Restart the web app.", blocking=False)
+            yield Finding(
+                "web_group",
+                f"{old} was started before its user was added to the group {group.gr_name}.",
+                "Restart the web app.",
+                blocking=False,
+            )
 
 
 def _without_group(uid: int, gid: int) -> str:
@@ -265,20 +297,28 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
         kind = answer.getheader("Content-Type", "")
     except (OSError, http.client.HTTPException) as error:
         why = cause_of(error)
-        yield Finding("web_silent", f"The web app does not answer at {where}: {why}.",
-                      f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}.")  # fmt: skip
+        yield Finding(
+            "web_silent",
+            f"The web app does not answer at {where}: {why}.",
+            f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}.",
+        )
         return
     finally:
         connection.close()
     if not kind.startswith("application/octet-stream"):
-        yield Finding("web_other",
-                      f"Another application answers at {where}, or {here.config.peer_path} requires a login (status "
-                      f"{answer.status}).", "Let the web server pass this path to the app without a login.")
+        yield Finding(
+            "web_other",
+            f"Another application answers at {where}, or {here.config.peer_path} requires a login (status "
+            f"{answer.status}).",
+            "Let the web server pass this path to the app without a login.",
+        )
     elif answer.status in (403, 503) and here.agent_error is None:
         remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
         if not here.config.allowed_uids:
-            remedy = (f"Set {ConfigVars.ALLOWED_UIDS} to the user id of the web app's workers (`id -u USER`). "
-                      f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent, and restart the web app.")  # fmt: skip
+            remedy = (
+                f"Set {ConfigVars.ALLOWED_UIDS} to the user id of the web app's workers (`id -u USER`). "
+                f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent, and restart the web app."
+            )
         yield Finding("web_agent", "The web app answers, but is not allowed to use the agent's socket.", remedy)
 
 
@@ -294,9 +334,11 @@ def check_database(here: Machine) -> list[Finding] | None:
 def check_features(here: Machine) -> list[Finding] | None:
     """Check that the programs of the configured features are installed."""
     features: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
-        (here.config.files, _files), (here.config.services, _services),
-        (here.held and here.held.pppoe, _pppoe), (here.config.firewall == "table", _table),
-    )  # fmt: skip
+        (here.config.files, _files),
+        (here.config.services, _services),
+        (here.held and here.held.pppoe, _pppoe),
+        (here.config.firewall == "table", _table),
+    )
     wanted = [check for configured, check in features if configured]
     return [finding for check in wanted for finding in check(here)] if wanted else None
 
@@ -319,16 +361,21 @@ def _files(_here: Machine) -> Iterator[Finding]:
 def _services(here: Machine) -> Iterator[Finding]:
     units = [service for service in ServicesConfig.from_json(here.config.services).services if service.unit]
     if units and not machine.POLKIT.exists():
-        yield Finding("polkit",
-                      f"{machine.POLKIT} is missing: the agent is not allowed to start the units of your services.",
-                      INSTALL)
+        yield Finding(
+            "polkit",
+            f"{machine.POLKIT} is missing: the agent is not allowed to start the units of your services.",
+            INSTALL,
+        )
         yield from _program("pkaction", "polkitd", "the agent is not allowed to start units")
 
 
 def _pppoe(here: Machine) -> Iterator[Finding]:
     if not Path(here.config.pppd).exists():
-        yield Finding("program", f"{here.config.pppd} is not installed: no PPPoE connection is dialled.",
-                      "apt-get install ppp. Then, as root: flask cluster agent install --pppoe")  # fmt: skip
+        yield Finding(
+            "program",
+            f"{here.config.pppd} is not installed: no PPPoE connection is dialled.",
+            "apt-get install ppp. Then, as root: flask cluster agent install --pppoe",
+        )
 
 
 def _table(_here: Machine) -> Iterator[Finding]:
@@ -340,20 +387,34 @@ def check_pair(here: Machine) -> list[Finding] | None:
     if here.status is None:
         return None
     if here.held is None:
-        return [Finding("not_formed", "This gateway is not in a cluster yet.",
-                        "flask cluster create, or flask cluster join", blocking=False)]
+        return [
+            Finding(
+                "not_formed",
+                "This gateway is not in a cluster yet.",
+                "flask cluster create, or flask cluster join",
+                blocking=False,
+            )
+        ]
     findings = [finding for finding in here.preflight if finding.key not in (*_NETWORK, *_FIREWALL)]
     ready = here.status["readiness"]
     if not ready["ready"]:
-        findings.append(Finding("not_ready", f"A failover would not work now. {' '.join(ready['reasons'])}",
-                                "See `flask cluster status`."))
+        findings.append(
+            Finding(
+                "not_ready",
+                f"A failover would not work now. {' '.join(ready['reasons'])}",
+                "See `flask cluster status`.",
+            )
+        )
     return findings
 
 
 #: Heading, description and check of each step. A check returns None if it does not apply to this machine.
 STEPS: dict[str, tuple[str, str, Callable[[Machine], list[Finding] | None]]] = {
-    "network": ("2. Network", "links get their addresses at boot, and no other program manages the shared addresses",
-                check_network),
+    "network": (
+        "2. Network",
+        "links get their addresses at boot, and no other program manages the shared addresses",
+        check_network,
+    ),
     "packages": ("3. Packages", "the programs that your configuration needs are installed", check_features),
     "firmware": ("4. Firmware", "its Python packages are installed", check_packages),
     "agent": ("6. Agent", "it is running with the current unit", check_agent),

@@ -26,8 +26,13 @@ def _print_changes(setup: machine.Installer, as_json: bool) -> None:
 
 
 @partial(command, group=_agent)
-@click.option("--environment-file", "environment_files", multiple=True, type=click.Path(exists=True, resolve_path=True),
-              help="File with the environment variables that your app needs, for systemd.")
+@click.option(
+    "--environment-file",
+    "environment_files",
+    multiple=True,
+    type=click.Path(exists=True, resolve_path=True),
+    help="File with the environment variables that your app needs, for systemd.",
+)
 @click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
 def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> None:
     """Install and start the systemd unit.

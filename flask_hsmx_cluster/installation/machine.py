@@ -135,8 +135,9 @@ class Installer:
         try:
             self._run("systemctl", "start", unit.NAME, timeout_s=_START_S)
         except ToolFailed as error:
-            raise ToolFailed("The agent does not start.",
-                             "For details, run: journalctl -u hsmx-cluster-agent") from error
+            raise ToolFailed(
+                "The agent does not start.", "For details, run: journalctl -u hsmx-cluster-agent"
+            ) from error
         if not runs:
             self._note(unit.NAME, "enabled and started")
         self.renewed = runs and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
@@ -178,9 +179,11 @@ class Installer:
                 with contextlib.closing(NodeStore(path)) as store:
                     member = bool(store.keys())
         if member:
-            raise RequestRefused("This gateway is still in a cluster.",
-                                 "Run `flask cluster leave` while the agent is running. If the agent can no longer "
-                                 "run: `flask cluster agent uninstall --purge --force`.")
+            raise RequestRefused(
+                "This gateway is still in a cluster.",
+                "Run `flask cluster leave` while the agent is running. If the agent can no longer "
+                "run: `flask cluster agent uninstall --purge --force`.",
+            )
 
     def _purge(self) -> None:
         state_dir = Path(self._config.state_dir)
@@ -202,8 +205,10 @@ class Installer:
         try:
             return pwd.getpwuid(uid).pw_name
         except KeyError:
-            raise ConfigError(f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this "
-                              "machine.", "Create the web app's user, or correct the key.") from None
+            raise ConfigError(
+                f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this machine.",
+                "Create the web app's user, or correct the key.",
+            ) from None
 
     def _make_user(self) -> None:
         # sshd runs the command that serves files by this user's shell, and looks for its keys in its home.
@@ -219,10 +224,11 @@ class Installer:
             return
         if there.pw_dir != home:
             if self._active():  # usermod refuses it for a user that has processes
-                raise RequestRefused(f"The home directory of the agent's user must change to {home}, which is "
-                                     "impossible while the agent is running.",
-                                     "On the passive gateway, run `systemctl stop hsmx-cluster-agent`. Then repeat "
-                                     "this command.")
+                raise RequestRefused(
+                    f"The home directory of the agent's user must change to {home}, which is "
+                    "impossible while the agent is running.",
+                    "On the passive gateway, run `systemctl stop hsmx-cluster-agent`. Then repeat this command.",
+                )
             self._run("usermod", "--home", home, USER)
             self._note(f"user {USER}", f"home {home}")
         if there.pw_shell != shell:
@@ -296,7 +302,10 @@ def site_of(config: Config, app: str | None, environment_files: Sequence[str]) -
     :param environment_files: empty: those that the installed unit has.
     """
     return unit.Site(
-        app_path(app), flask_command(), str(config.state_dir), tuple(environment_files),
+        app_path(app),
+        flask_command(),
+        str(config.state_dir),
+        tuple(environment_files),
         tuple(tree.path for tree in config.files.trees),
         unit.INSTALLED.read_text(errors="replace") if unit.INSTALLED.exists() else "",
     )

@@ -147,11 +147,24 @@ def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[st
 
 #: Each of these implies ``NoNewPrivileges`` for a user without CAP_SYS_ADMIN (systemd.exec(5)).
 _IMPLIES = (
-    "NoNewPrivileges", "DynamicUser", "LockPersonality", "MemoryDenyWriteExecute", "PrivateDevices", "ProtectClock",
-    "ProtectHostname", "ProtectKernelLogs", "ProtectKernelModules", "ProtectKernelTunables", "RestrictAddressFamilies",
-    "RestrictNamespaces", "RestrictRealtime", "RestrictSUIDSGID", "SystemCallArchitectures", "SystemCallFilter",
+    "NoNewPrivileges",
+    "DynamicUser",
+    "LockPersonality",
+    "MemoryDenyWriteExecute",
+    "PrivateDevices",
+    "ProtectClock",
+    "ProtectHostname",
+    "ProtectKernelLogs",
+    "ProtectKernelModules",
+    "ProtectKernelTunables",
+    "RestrictAddressFamilies",
+    "RestrictNamespaces",
+    "RestrictRealtime",
+    "RestrictSUIDSGID",
+    "SystemCallArchitectures",
+    "SystemCallFilter",
     "SystemCallLog",
-)  # fmt: skip
+)
 
 
 def forbids_setuid(installed: str) -> bool:

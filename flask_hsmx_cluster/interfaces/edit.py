@@ -98,8 +98,11 @@ def addresses(text: str) -> list[str]:
 
 def cables(settings: Json, node_id: str) -> list[str]:
     """Return the ports of a gateway's synchronisation and backup links, which have fields of their own."""
-    return [link["ends"][node_id]["port"] for link in settings["links"]
-            if link["kind"] != "service" and node_id in link["ends"]]
+    return [
+        link["ends"][node_id]["port"]
+        for link in settings["links"]
+        if link["kind"] != "service" and node_id in link["ends"]
+    ]
 
 
 def rows(settings: Json, node_id: str, ports: Iterable[Port]) -> list[Row]:
@@ -146,9 +149,7 @@ def entries(settings: Json, node_id: str, peer_id: str, typed: Iterable[Row], po
     return [found[port] for port in sorted(found)]
 
 
-def with_addresses(
-    settings: Json, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
-) -> Json:
+def with_addresses(settings: Json, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None) -> Json:
     """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
 
     :param by_node: addresses by node id; other nodes keep theirs.
@@ -182,8 +183,11 @@ def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[
             unmatched.append(why)
         else:
             found[name] = _enterable(theirs[name][0])
-    only_there = [name for name, same in theirs.items()
-                  if name not in names and name not in links and any(static(port) for port in same)]
+    only_there = [
+        name
+        for name, same in theirs.items()
+        if name not in names and name not in links and any(static(port) for port in same)
+    ]
     unmatched += [_only_there(name) for name in only_there[: MAX_REPORTED + 1]]
     shown = [*unmatched[:MAX_REPORTED]]
     if (more := len(names) - len(found) + len(only_there) - len(shown)) > 0:
@@ -201,8 +205,11 @@ def _why_not(name: str, same: Sequence[Port], links: Sequence[str]) -> str:
     if _enterable(same[0]):
         return ""
     if static(same[0]):
-        return _("%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
-                 port=name, n=config.MAX_ADDRESSES)
+        return _(
+            "%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
+            port=name,
+            n=config.MAX_ADDRESSES,
+        )
     if same[0].get("leased"):
         return _("%(port)s has its address from DHCP or a router on the other gateway: nothing to enter.", port=name)
     return _("%(port)s has no address on the other gateway.", port=name)
@@ -212,13 +219,13 @@ def _only_there(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
     shown = printable_only(name[:NAME_SHOWN], "\N{REPLACEMENT CHARACTER}")
-    return _("“%(name)s” on the other gateway is not a valid interface name.",
-             name=shown + ("…" if len(name) > NAME_SHOWN else ""))
+    return _(
+        "“%(name)s” on the other gateway is not a valid interface name.",
+        name=shown + ("…" if len(name) > NAME_SHOWN else ""),
+    )
 
 
-def read_back(
-    settings: Json, node_id: str, ports: Sequence[Port], peer_ports: Sequence[Port] | None
-) -> list[ReadBack]:
+def read_back(settings: Json, node_id: str, ports: Sequence[Port], peer_ports: Sequence[Port] | None) -> list[ReadBack]:
     """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's; None: it has not answered.

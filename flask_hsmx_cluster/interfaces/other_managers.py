@@ -45,18 +45,22 @@ _UNMANAGE = Sentence("On both gateways, configure that program to leave the inte
 _REMEDIES = {
     "systemd-networkd": Sentence(
         "On both gateways, put KeepConfiguration=yes into [Network] of the interface's .network file. If there are "
-        "routes, also put ManageForeignRoutes=no into [Network] of networkd.conf."),
+        "routes, also put ManageForeignRoutes=no into [Network] of networkd.conf."
+    ),
     "NetworkManager": Sentence(
         "On both gateways, put unmanaged-devices=interface-name:NAME into [keyfile] of a file in "
-        "/etc/NetworkManager/conf.d, and run `nmcli general reload`."),
+        "/etc/NetworkManager/conf.d, and run `nmcli general reload`."
+    ),
 }
 _IGNORE_CARRIER = Sentence("On both gateways, configure that program not to wait for a carrier on this interface.")
 _CARRIER_REMEDIES = {
     "systemd-networkd": Sentence(
         "On both gateways, put ConfigureWithoutCarrier=yes and IgnoreCarrierLoss=yes into [Network] of the "
-        "interface's .network file, and RequiredForOnline=no into [Link]."),
+        "interface's .network file, and RequiredForOnline=no into [Link]."
+    ),
     "NetworkManager": Sentence(
-        "On both gateways, put ignore-carrier=yes into a [device] section of its configuration."),
+        "On both gateways, put ignore-carrier=yes into a [device] section of its configuration."
+    ),
 }
 
 
@@ -82,8 +86,11 @@ class OtherManager:
 
 
 def find_managers(
-    ports: Mapping[str, int], addresses: Collection[str], root: Path = Path("/"),
-    links: Mapping[str, int] = MappingProxyType({}), ends: Collection[str] = (),
+    ports: Mapping[str, int],
+    addresses: Collection[str],
+    root: Path = Path("/"),
+    links: Mapping[str, int] = MappingProxyType({}),
+    ends: Collection[str] = (),
 ) -> list[OtherManager]:
     """Return the other programs that configure the network.
 
@@ -103,14 +110,23 @@ def find_managers(
         managed = {name: file for name, index in ports.items() if (file := _networkd_file(root, index)) is not None}
         removes = tuple(name for name, file in managed.items() if not _keeps(root, file))
         routes = _word(_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
-        found.append(OtherManager(
-            "systemd-networkd", tuple(managed), removes, bool(removes) and routes, lists.pop("systemd-networkd"),
-            tuple(name for name, index in links.items() if _networkd_waits(root, index, ends)),
-        ))  # fmt: skip
+        found.append(
+            OtherManager(
+                "systemd-networkd",
+                tuple(managed),
+                removes,
+                bool(removes) and routes,
+                lists.pop("systemd-networkd"),
+                tuple(name for name, index in links.items() if _networkd_waits(root, index, ends)),
+            )
+        )
     if "NetworkManager" in running:
         managed_here = tuple(name for name, index in ports.items() if _network_manager_has(root, index))
-        waits = () if _ignores_carrier(root) else tuple(
-            name for name, index in links.items() if _network_manager_has(root, index))  # fmt: skip
+        waits = (
+            ()
+            if _ignores_carrier(root)
+            else tuple(name for name, index in links.items() if _network_manager_has(root, index))
+        )
         found.append(
             OtherManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
         )
@@ -270,8 +286,9 @@ def _text(path: Path | str) -> str:
 def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
     """Return the programs that configure the shared ports or the links, or that list shared addresses."""
     wanted = topology.shared_by_port(settings)
-    ends = {str(end.address.ip): end.port for link in settings.links if link.kind != "service"
-            for end in link.ends.values()}  # fmt: skip
+    ends = {
+        str(end.address.ip): end.port for link in settings.links if link.kind != "service" for end in link.ends.values()
+    }
     requests = RequestSocket()
     try:
         indices = {name: link.device for name, link in requests.carriers().items()}
@@ -292,37 +309,53 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
     for manager in managers:
         if manager.removes:
             named = {"name": manager.name, "ports": _few(manager.removes)}
-            text = (Sentence("%(name)s manages %(ports)s and removes addresses and routes that it has not set.",
-                             **named)
-                    if routes and manager.removes_routes else
-                    Sentence("%(name)s manages %(ports)s and removes addresses that it has not set.", **named))
-            yield Finding("port_managed", text, _REMEDIES.get(manager.name, _UNMANAGE), "virtual_ips.0.port",
-                          blocking=False)
+            text = (
+                Sentence("%(name)s manages %(ports)s and removes addresses and routes that it has not set.", **named)
+                if routes and manager.removes_routes
+                else Sentence("%(name)s manages %(ports)s and removes addresses that it has not set.", **named)
+            )
+            yield Finding(
+                "port_managed", text, _REMEDIES.get(manager.name, _UNMANAGE), "virtual_ips.0.port", blocking=False
+            )
         if manager.needs_carrier:
-            yield Finding("link_needs_carrier",
-                          Sentence("%(name)s waits for a carrier on %(needs_carrier)s. If the other gateway is off, "
-                                   "this gateway takes minutes to boot.",
-                                   name=manager.name, needs_carrier=_few(manager.needs_carrier)),
-                          _CARRIER_REMEDIES.get(manager.name, _IGNORE_CARRIER), blocking=False)
+            yield Finding(
+                "link_needs_carrier",
+                Sentence(
+                    "%(name)s waits for a carrier on %(needs_carrier)s. If the other gateway is off, "
+                    "this gateway takes minutes to boot.",
+                    name=manager.name,
+                    needs_carrier=_few(manager.needs_carrier),
+                ),
+                _CARRIER_REMEDIES.get(manager.name, _IGNORE_CARRIER),
+                blocking=False,
+            )
         if manager.lists:
-            yield Finding("address_listed",
-                          Sentence("The files of %(name)s list %(lists)s. After a boot, both gateways would have that "
-                                   "address.",
-                                   name=manager.name, lists=_few(manager.lists)),
-                          Sentence("Remove it from these files on both gateways. The cluster sets it on the active "
-                                   "gateway."),
-                          "virtual_ips.0.address", blocking=False)
+            yield Finding(
+                "address_listed",
+                Sentence(
+                    "The files of %(name)s list %(lists)s. After a boot, both gateways would have that address.",
+                    name=manager.name,
+                    lists=_few(manager.lists),
+                ),
+                Sentence("Remove it from these files on both gateways. The cluster sets it on the active gateway."),
+                "virtual_ips.0.address",
+                blocking=False,
+            )
 
 
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
     """Would this gateway forward what guests send it because of its router advertisements?"""
     for name in topology.advertised_of(settings):
         if forwards(name, 6) is False:
-            yield Finding("not_forwarding",
-                          Sentence("%(name)s does not forward IPv6, so this gateway does not advertise itself as a "
-                                   "router there.", name=name),
-                          Sentence("Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway."),
-                          blocking=False)
+            yield Finding(
+                "not_forwarding",
+                Sentence(
+                    "%(name)s does not forward IPv6, so this gateway does not advertise itself as a router there.",
+                    name=name,
+                ),
+                Sentence("Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway."),
+                blocking=False,
+            )
 
 
 def in_words(manager: OtherManager) -> str:

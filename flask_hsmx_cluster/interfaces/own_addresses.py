@@ -94,8 +94,10 @@ class KernelAddressSetter:
         try:
             return self._ports()[name]
         except KeyError:
-            raise NetworkError(Sentence("This gateway has no interface %(name)s.", name=name),
-                               Sentence("Connect or create the interface.")) from None
+            raise NetworkError(
+                Sentence("This gateway has no interface %(name)s.", name=name),
+                Sentence("Connect or create the interface."),
+            ) from None
 
     @staticmethod
     def _ports() -> dict[str, Port]:
@@ -116,9 +118,7 @@ class KernelAddressSetter:
 
 
 def _permanent(port: Port) -> tuple[Interface, ...]:
-    return tuple(
-        held.interface for held in port.addresses if held.valid_s is None and not held.interface.is_link_local
-    )
+    return tuple(held.interface for held in port.addresses if held.valid_s is None and not held.interface.is_link_local)
 
 
 def _message(port: Port, address: Interface, kind: int) -> bytearray:
@@ -193,10 +193,15 @@ class OwnAddresses:
             raise
         self._finish(statement)
         self.record(
-            "own_addresses", "info", Sentence("This gateway's own addresses were changed in the cluster settings."),
+            "own_addresses",
+            "info",
+            Sentence("This gateway's own addresses were changed in the cluster settings."),
             [f"{port}: {', '.join(map(str, addresses))}" for port, addresses in wanted.items()]
-            + [Sentence("%(port)s: managed by this gateway's Network settings again", port=port)
-               for port in former.ports if port not in wanted],
+            + [
+                Sentence("%(port)s: managed by this gateway's Network settings again", port=port)
+                for port in former.ports
+                if port not in wanted
+            ],
         )
 
     def restore(self, wanted: Addresses | None) -> str:
@@ -286,22 +291,31 @@ class OwnAddresses:
             self._setter.remove(port, address)
         if missing or replaced:
             self.record(
-                "own_addresses_restored", "info", Sentence("This gateway's own addresses were set again."),
-                [Sentence("%(address)s on %(port)s was missing", address=address, port=port)
-                 for port, address in missing]
-                + [Sentence("%(address)s on %(port)s had come back", address=address, port=port)
-                   for port, address in replaced])
+                "own_addresses_restored",
+                "info",
+                Sentence("This gateway's own addresses were set again."),
+                [
+                    Sentence("%(address)s on %(port)s was missing", address=address, port=port)
+                    for port, address in missing
+                ]
+                + [
+                    Sentence("%(address)s on %(port)s had come back", address=address, port=port)
+                    for port, address in replaced
+                ],
+            )
         if absent := sorted(statement.ports.keys() - present.keys()):
-            return self._report_failure(Sentence("This gateway has no interface %(name)s.",
-                                                 name=", ".join(absent)))
+            return self._report_failure(Sentence("This gateway has no interface %(name)s.", name=", ".join(absent)))
         self._trouble = ""
         return "set again" if missing or replaced else "in place"
 
     def _report_failure(self, text: str) -> str:
         if text != self._trouble:
             self.record(
-                "own_addresses_failed", "warning", Sentence("Not all of this gateway's own addresses could be set."),
-                [text])
+                "own_addresses_failed",
+                "warning",
+                Sentence("Not all of this gateway's own addresses could be set."),
+                [text],
+            )
         self._trouble = text
         return f"waits: {text}"
 
@@ -316,7 +330,10 @@ class OwnAddresses:
 
 
 def check_new(
-    settings: Settings, present: Settings, there: Settings, ports: Mapping[str, Sequence[Mapping[str, Any]]],
+    settings: Settings,
+    present: Settings,
+    there: Settings,
+    ports: Mapping[str, Sequence[Mapping[str, Any]]],
     probe: Probe,
 ) -> Iterator[Finding]:
     """Check that the gateways' new addresses are not in use.
@@ -325,10 +342,19 @@ def check_new(
     :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
     :param probe: asks the wire on this gateway's ports.
     """
-    held = {str(address.ip): (node.node_id, port) for node in settings.nodes if node.node_id not in ports
-            for port, addresses in stated(there.interfaces, node.node_id).items() for address in addresses}
-    held |= {str(address.ip): (node, str(port["name"])) for node, node_ports in ports.items() for port in node_ports
-             for address in own_addresses(port)}
+    held = {
+        str(address.ip): (node.node_id, port)
+        for node in settings.nodes
+        if node.node_id not in ports
+        for port, addresses in stated(there.interfaces, node.node_id).items()
+        for address in addresses
+    }
+    held |= {
+        str(address.ip): (node, str(port["name"]))
+        for node, node_ports in ports.items()
+        for port in node_ports
+        for address in own_addresses(port)
+    }
     macs = {str(port["mac"]) for node_ports in ports.values() for port in node_ports}
     names = {node.node_id: node.name for node in settings.nodes}
     left = MAX_PROBED
@@ -339,24 +365,44 @@ def check_new(
                 where = f"interfaces.{interface.port}.{node}"
                 owner, port = held.get(ip, (node, interface.port))
                 if owner != node and owner not in ports:
-                    yield Finding("address_in_use",
-                                  Sentence("%(names)s is not reachable and may still have %(ip)s on %(port)s.",
-                                           names=names[owner], ip=ip, port=port),
-                                  Sentence("Wait until that gateway is reachable and has another address."), where)
+                    yield Finding(
+                        "address_in_use",
+                        Sentence(
+                            "%(names)s is not reachable and may still have %(ip)s on %(port)s.",
+                            names=names[owner],
+                            ip=ip,
+                            port=port,
+                        ),
+                        Sentence("Wait until that gateway is reachable and has another address."),
+                        where,
+                    )
                 elif owner != node:
-                    yield Finding("address_in_use",
-                                  Sentence("%(names)s still has %(ip)s on %(port)s.",
-                                           names=names.get(owner, Sentence("The other gateway")), ip=ip, port=port),
-                                  Sentence("Give that gateway another address first, save, and then enter this one."),
-                                  where)
+                    yield Finding(
+                        "address_in_use",
+                        Sentence(
+                            "%(names)s still has %(ip)s on %(port)s.",
+                            names=names.get(owner, Sentence("The other gateway")),
+                            ip=ip,
+                            port=port,
+                        ),
+                        Sentence("Give that gateway another address first, save, and then enter this one."),
+                        where,
+                    )
                 elif ip not in held and left > 0:
                     left -= 1
                     strangers = [mac for mac in _asked(probe, interface.port, ip) if mac not in macs]
                     if strangers:
-                        yield Finding("address_in_use",
-                                      Sentence("Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
-                                               strangers=", ".join(strangers[:3]), ip=ip, port=interface.port),
-                                      Sentence("Choose an unused address, or remove it from that machine."), where)
+                        yield Finding(
+                            "address_in_use",
+                            Sentence(
+                                "Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
+                                strangers=", ".join(strangers[:3]),
+                                ip=ip,
+                                port=interface.port,
+                            ),
+                            Sentence("Choose an unused address, or remove it from that machine."),
+                            where,
+                        )
 
 
 def _asked(probe: Probe, port: str, address: str) -> list[str]:
@@ -368,15 +414,23 @@ def _asked(probe: Probe, port: str, address: str) -> list[str]:
 
 def _missing(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to add. Missing ports are skipped: they may appear later."""
-    return [(port, address) for port, addresses in statement.ports.items() if port in present
-            for address in addresses if address not in present[port]]
+    return [
+        (port, address)
+        for port, addresses in statement.ports.items()
+        if port in present
+        for address in addresses
+        if address not in present[port]
+    ]
 
 
 def _replaced(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to remove."""
-    return [(port, address) for port, addresses in statement.ports.items()
-            for address in present.get(port, ()) if address in statement.replaced.get(port, ())
-            and address not in addresses]
+    return [
+        (port, address)
+        for port, addresses in statement.ports.items()
+        for address in present.get(port, ())
+        if address in statement.replaced.get(port, ()) and address not in addresses
+    ]
 
 
 def _read(path: Path) -> WantedAddresses:

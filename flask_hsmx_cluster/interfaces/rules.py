@@ -72,7 +72,9 @@ def _names(settings: Settings) -> dict[str, str]:
 def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
     names = _names(settings)
     cables = {
-        (node, end.port): link.kind for link in settings.links if link.kind != "service"
+        (node, end.port): link.kind
+        for link in settings.links
+        if link.kind != "service"
         for node, end in link.ends.items()
     }
     if len(settings.interfaces) > MAX_INTERFACES:
@@ -81,28 +83,43 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
     counts = Counter(entry.port for entry in settings.interfaces)
     for entry in settings.interfaces:
         if counts[entry.port] > 1:
-            yield Finding("duplicate", Sentence("%(port)s is entered twice.", port=entry.port), Sentence("Remove one."),
-                          f"interfaces.{entry.port}.")
+            yield Finding(
+                "duplicate",
+                Sentence("%(port)s is entered twice.", port=entry.port),
+                Sentence("Remove one."),
+                f"interfaces.{entry.port}.",
+            )
         for node in entry.addresses:
             where, name = _field(entry.port, node), names.get(node, _UNKNOWN)
             if node not in names:
                 yield Finding("interface_node", Sentence("An address belongs to an unknown gateway."), NO_MEMBER, where)
             elif not PORT_NAME.fullmatch(entry.port):
-                yield Finding("port_missing", Sentence("This is not a valid interface name."),
-                              Sentence("Choose an interface."), where)
+                yield Finding(
+                    "port_missing",
+                    Sentence("This is not a valid interface name."),
+                    Sentence("Choose an interface."),
+                    where,
+                )
             elif (node, entry.port) in cables:
-                yield Finding("on_cable",
-                              Sentence("%(port)s is the interface of the %(link)s on %(name)s.",
-                                       port=entry.port, link=LINK_NAMES[cables[node, entry.port]], name=name),
-                              Sentence("Change its address in that gateway's Network settings, and under Between the "
-                                       "gateways."),
-                              where)
+                yield Finding(
+                    "on_cable",
+                    Sentence(
+                        "%(port)s is the interface of the %(link)s on %(name)s.",
+                        port=entry.port,
+                        link=LINK_NAMES[cables[node, entry.port]],
+                        name=name,
+                    ),
+                    Sentence("Change its address in that gateway's Network settings, and under Between the gateways."),
+                    where,
+                )
             elif node in known and entry.port not in known[node]:
                 yield Finding(
                     "port_missing",
                     Sentence("%(name)s has no interface %(port)s.", name=name, port=entry.port),
-                    Sentence("Interface names must be the same on both gateways. Create the interface on that "
-                             "gateway, or leave the field empty."),
+                    Sentence(
+                        "Interface names must be the same on both gateways. Create the interface on that "
+                        "gateway, or leave the field empty."
+                    ),
                     where,
                 )
 
@@ -135,19 +152,29 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
     for entry, node, address, where in _entries(settings):
         ip = address.ip
         if ip in shared:
-            yield Finding("is_shared",
-                          Sentence("%(ip)s is %(shared)s and cannot also be a gateway's own address.",
-                                   ip=ip, shared=shared[ip]),
-                          Sentence("Enter an address that only this gateway has."), where)
+            yield Finding(
+                "is_shared",
+                Sentence("%(ip)s is %(shared)s and cannot also be a gateway's own address.", ip=ip, shared=shared[ip]),
+                Sentence("Enter an address that only this gateway has."),
+                where,
+            )
         elif elsewhere := [taken[ip]] if ip in taken else [one for one in places[ip] if one != (node, entry.port)]:
             other, there = elsewhere[0]
-            yield Finding("duplicate",
-                          Sentence("%(ip)s is in use: %(names)s has it on %(there)s.",
-                                   ip=ip, names=names.get(other, _UNKNOWN), there=there),
-                          Sentence("Enter another address."), where)
+            yield Finding(
+                "duplicate",
+                Sentence(
+                    "%(ip)s is in use: %(names)s has it on %(there)s.",
+                    ip=ip,
+                    names=names.get(other, _UNKNOWN),
+                    there=there,
+                ),
+                Sentence("Enter another address."),
+                where,
+            )
         elif len(places[ip]) > 1:
-            yield Finding("duplicate", Sentence("%(ip)s is entered twice.", ip=ip), Sentence("Remove one of the two."),
-                          where)
+            yield Finding(
+                "duplicate", Sentence("%(ip)s is entered twice.", ip=ip), Sentence("Remove one of the two."), where
+            )
 
 
 def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
@@ -163,11 +190,18 @@ def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
             for address in by_node.get(node, []):
                 beside = [other for other in others if other.version == address.version]
                 if beside and address.network not in [other.network for other in beside]:
-                    yield Finding("apart",
-                                  Sentence("%(address)s and the other gateway's %(beside)s on %(port)s are in "
-                                           "different subnets.", address=address, beside=beside[0], port=entry.port),
-                                  Sentence("Correct one of the two addresses, or allow different subnets."),
-                                  _field(entry.port, node), blocking=len(entry.addresses) == len(names))
+                    yield Finding(
+                        "apart",
+                        Sentence(
+                            "%(address)s and the other gateway's %(beside)s on %(port)s are in different subnets.",
+                            address=address,
+                            beside=beside[0],
+                            port=entry.port,
+                        ),
+                        Sentence("Correct one of the two addresses, or allow different subnets."),
+                        _field(entry.port, node),
+                        blocking=len(entry.addresses) == len(names),
+                    )
 
 
 def _addresses_of(entry: NetworkInterface, node: str, known: Known) -> list[Interface]:
@@ -187,11 +221,20 @@ def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
             continue
         for port, other, whose in beside[node].overlapping(entry.port, address):
             if other.ip != address.ip:
-                yield Finding("subnet_overlap",
-                              Sentence("%(address)s on %(port)s is in the subnet %(network)s on %(other_port)s "
-                                       "(%(whose)s). Packets would use the wrong interface.", address=address,
-                                       port=entry.port, network=other.network, whose=whose, other_port=port),
-                              Sentence("Use networks that do not overlap."), where)
+                yield Finding(
+                    "subnet_overlap",
+                    Sentence(
+                        "%(address)s on %(port)s is in the subnet %(network)s on %(other_port)s "
+                        "(%(whose)s). Packets would use the wrong interface.",
+                        address=address,
+                        port=entry.port,
+                        network=other.network,
+                        whose=whose,
+                        other_port=port,
+                    ),
+                    Sentence("Use networks that do not overlap."),
+                    where,
+                )
                 break
 
 

@@ -31,10 +31,12 @@ def api_interfaces() -> Response:
 
 def rows(held: Json, ports: Ports) -> Json:
     """Return the section's part of the data of a :class:`SettingsForm`."""
-    return {"interfaces": [
-        {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
-        for row in _all_rows(held, ports)[: config.MAX_INTERFACES]
-    ]}
+    return {
+        "interfaces": [
+            {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
+            for row in _all_rows(held, ports)[: config.MAX_INTERFACES]
+        ]
+    }
 
 
 def _all_rows(held: Json, ports: Ports) -> list[edit.Row]:
@@ -67,8 +69,16 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
             field.render_kw = {"class": "hsmx-fetched"}
             filled.append(port)
         elif found and found.split() != field.data.replace(",", " ").split():
-            notes.append(("warn", _("%(port)s: your input was kept. The other gateway has %(addresses)s.",
-                                    port=port, addresses=", ".join(found.split()))))
+            notes.append(
+                (
+                    "warn",
+                    _(
+                        "%(port)s: your input was kept. The other gateway has %(addresses)s.",
+                        port=port,
+                        addresses=", ".join(found.split()),
+                    ),
+                )
+            )
         elif found:
             notes.append(("ok", _("%(port)s: the other gateway has these addresses.", port=port)))
     if filled:
@@ -84,10 +94,11 @@ def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
     """
     settings, node_id = held["settings"], held["node_id"]
     shown: Json = {
-        "leased": edit.leased_ports(ports), "crowded": edit.crowded_ports(ports),
+        "leased": edit.leased_ports(ports),
+        "crowded": edit.crowded_ports(ports),
         "cables": edit.cables(settings, node_id),
         "left_out": len(_all_rows(held, ports)[config.MAX_INTERFACES :]),
-    }  # fmt: skip
+    }
     if look:
         peer_ports, error = edit.ask_peer_ports(call)
         shown["read_back"] = edit.read_back(settings, node_id, ports, peer_ports)

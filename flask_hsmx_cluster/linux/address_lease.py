@@ -221,13 +221,17 @@ class AddressLease:
             if number not in (0, errno.ENODEV):  # a missing port is reported separately
                 self.refused[key] = KernelRefusal(cause_of_errno(number), before.times + 1 if before else 1)
         if refusals and all(refusals.values()):
-            raise NetworkError(Sentence("The kernel rejected every address: %(why)s",
-                                        why=cause_of_errno(max(refusals.values()))),
-                               Sentence("Check that the agent has CAP_NET_ADMIN and that the interfaces exist."))
+            raise NetworkError(
+                Sentence("The kernel rejected every address: %(why)s", why=cause_of_errno(max(refusals.values()))),
+                Sentence("Check that the agent has CAP_NET_ADMIN and that the interfaces exist."),
+            )
         try:  # a rejected route must not fail the addresses
             refused = self._requests.transact(self._routes, _NO_ROUTE)
-            self.route_problem = Sentence("%(refused)s of %(all)s cannot reach their router", refused=refused,
-                                          all=len(self._routes)) if refused else ""
+            self.route_problem = (
+                Sentence("%(refused)s of %(all)s cannot reach their router", refused=refused, all=len(self._routes))
+                if refused
+                else ""
+            )
         except NetworkError as error:
             self.route_problem = error.message
 

@@ -89,8 +89,11 @@ class _Scapy:
                 return answer
             self._process = subprocess.Popen(
                 worker_module.command(__name__),
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
-            )  # fmt: skip
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                text=True,
+            )
             return self._answer(self._process, line)
 
     def _answer(self, process: subprocess.Popen[str], line: str) -> str:

@@ -46,7 +46,6 @@ _IFA_F_PERMANENT = 0x80
 _FOREVER = 0xFFFFFFFF
 
 
-
 def _import_messages() -> tuple[Any, ...]:
     """Import pyroute2's message classes (4 MB) without its ``__init__`` (22 MB with 0.9, of the agent's 70)."""
     spec = importlib.util.find_spec(_PYROUTE2)
@@ -171,8 +170,10 @@ class RequestSocket:
         """
         refusals = self.attempt(batch)
         if failed := set(refusals.values()) - tolerate:
-            raise NetworkError(Sentence("The kernel rejected an address: %(why)s", why=cause_of_errno(failed.pop())),
-                               Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists."))
+            raise NetworkError(
+                Sentence("The kernel rejected an address: %(why)s", why=cause_of_errno(failed.pop())),
+                Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists."),
+            )
         return len(refusals)
 
     def attempt(self, batch: Sequence[bytearray]) -> dict[int, int]:
@@ -189,8 +190,9 @@ class RequestSocket:
                 for place, number in self._errors_of(batch[at : at + _CHUNK]).items()
             }
         except OSError as error:
-            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=cause_of(error))) from error
+            raise NetworkError(
+                Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
+            ) from error
 
     def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
         if self._sequence > 0x7FFFFFFF - len(chunk):
@@ -237,8 +239,9 @@ class RequestSocket:
                         raise NetworkError(Sentence("The kernel refused to list its interfaces or addresses."))
                     yield data, offset
         except OSError as error:
-            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=cause_of(error))) from error
+            raise NetworkError(
+                Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
+            ) from error
 
     def links(self) -> list[Any]:
         """Return all ports (pyroute2 ``ifinfmsg``)."""
@@ -270,8 +273,9 @@ class RequestSocket:
                     if sequence == self._sequence:
                         return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
         except OSError as error:
-            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=cause_of(error))) from error
+            raise NetworkError(
+                Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
+            ) from error
 
     def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
         for data, offset in self._dumped(message, kind):

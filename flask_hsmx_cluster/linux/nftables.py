@@ -34,15 +34,17 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     :raises ToolFailed: it is not installed, refused, or took too long.
     """
     try:
-        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, errors="replace",
-                              timeout=timeout_s)
+        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, errors="replace", timeout=timeout_s)
     except FileNotFoundError:
         name = Path(argv[0]).name
-        raise ToolFailed(Sentence("%(name)s is not installed.", name=name),
-                         Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name))) from None
+        raise ToolFailed(
+            Sentence("%(name)s is not installed.", name=name),
+            Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name)),
+        ) from None
     except subprocess.TimeoutExpired:
-        raise ToolFailed(Sentence("%(argv)s did not finish within %(seconds)s s.", argv=argv[0],
-                                  seconds=f"{timeout_s:g}")) from None
+        raise ToolFailed(
+            Sentence("%(argv)s did not finish within %(seconds)s s.", argv=argv[0], seconds=f"{timeout_s:g}")
+        ) from None
     except OSError as error:
         raise ToolFailed(Sentence("%(argv)s cannot be run: %(why)s.", argv=argv[0], why=cause_of(error))) from None
     if done.returncode:
@@ -86,8 +88,9 @@ def ruleset() -> Any:
     try:
         return json.loads(run("nft", "-j", "list", "ruleset") or "{}", strict=False)
     except (ValueError, RecursionError):
-        raise ToolFailed(Sentence("The firewall rules printed by nft cannot be parsed."),
-                         Sentence("Update nft (Debian: nftables).")) from None
+        raise ToolFailed(
+            Sentence("The firewall rules printed by nft cannot be parsed."), Sentence("Update nft (Debian: nftables).")
+        ) from None
 
 
 def checked_address(text: object) -> Address:
@@ -100,8 +103,10 @@ def checked_address(text: object) -> Address:
             raise ValueError
         return ip_address(text)
     except ValueError:
-        raise ToolFailed(Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
-                         Sentence("Correct the cluster's settings.")) from None
+        raise ToolFailed(
+            Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
+            Sentence("Correct the cluster's settings."),
+        ) from None
 
 
 def checked_port(name: object) -> str:
@@ -110,8 +115,10 @@ def checked_port(name: object) -> str:
     :raises ToolFailed: it is invalid.
     """
     if not isinstance(name, str) or not _PORT.fullmatch(name):
-        raise ToolFailed(Sentence("%(name)s is not a valid interface name.", name=f"{name!r:.60}"),
-                         Sentence("Rename the interface. Use only letters, digits, dots, hyphens and underscores."))
+        raise ToolFailed(
+            Sentence("%(name)s is not a valid interface name.", name=f"{name!r:.60}"),
+            Sentence("Rename the interface. Use only letters, digits, dots, hyphens and underscores."),
+        )
     return name
 
 
@@ -127,8 +134,10 @@ def own_addresses() -> list[Address]:
             if "local" in found and found.get("valid_life_time") == _FOREVER
         ]
     except ValueError:
-        raise ToolFailed(Sentence("The addresses printed by `ip` cannot be parsed."),
-                         Sentence("Check whether an interface name contains unusual characters.")) from None
+        raise ToolFailed(
+            Sentence("The addresses printed by `ip` cannot be parsed."),
+            Sentence("Check whether an interface name contains unusual characters."),
+        ) from None
 
 
 def matching(keyword: str, addresses: list[Address]) -> list[str]:

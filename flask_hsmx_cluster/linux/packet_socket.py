@@ -87,8 +87,10 @@ class FrameSender:
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         except OSError as error:
-            raise NetworkError(Sentence("A packet socket cannot be opened: %(why)s", why=cause_of(error)),
-                               Sentence("The agent needs CAP_NET_RAW.")) from error
+            raise NetworkError(
+                Sentence("A packet socket cannot be opened: %(why)s", why=cause_of(error)),
+                Sentence("The agent needs CAP_NET_RAW."),
+            ) from error
 
     def close(self) -> None:
         self._socket.close()
@@ -126,10 +128,10 @@ class PortSocket:
                 self._socket.close()
                 raise
         except OSError as error:
-            raise NetworkError(Sentence("Interface %(port)s cannot be opened for ARP: %(why)s", port=port,
-                                        why=cause_of(error)),
-                               Sentence("Check that the agent has CAP_NET_RAW and that the interface "
-                                        "exists.")) from error
+            raise NetworkError(
+                Sentence("Interface %(port)s cannot be opened for ARP: %(why)s", port=port, why=cause_of(error)),
+                Sentence("Check that the agent has CAP_NET_RAW and that the interface exists."),
+            ) from error
         self._inbox = Inbox(self._socket)
 
     def fileno(self) -> int:

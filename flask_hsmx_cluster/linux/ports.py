@@ -134,9 +134,15 @@ def write_sysctl(path: Path, value: str) -> None:
         if whole.read_text().strip() != value:
             whole.write_text(value)
     except OSError as error:
-        raise NetworkError(Sentence("The kernel setting %(path)s cannot be set to %(value)s: %(why)s", path=path,
-                                    value=value, why=cause_of(error)),
-                           Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists.")) from error
+        raise NetworkError(
+            Sentence(
+                "The kernel setting %(path)s cannot be set to %(value)s: %(why)s",
+                path=path,
+                value=value,
+                why=cause_of(error),
+            ),
+            Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists."),
+        ) from error
 
 
 def forwards(name: str, version: int) -> bool | None:

@@ -34,9 +34,9 @@ _PKTINFO = struct.Struct("=16sI")
 _ICMP6_FILTER, _IPV6_MULTICAST_ALL = 1, 29
 #: An ICMPv6 filter: each set bit blocks one message type.
 _ONLY_ROUTERS = struct.pack(
-    "=8I", *(0xFFFFFFFF & ~((1 << _SOLICITATION % 32 | 1 << _ADVERTISEMENT % 32) if word == 4 else 0)
-             for word in range(8))
-)  # fmt: skip
+    "=8I",
+    *(0xFFFFFFFF & ~((1 << _SOLICITATION % 32 | 1 << _ADVERTISEMENT % 32) if word == 4 else 0) for word in range(8)),
+)
 
 
 @dataclass(frozen=True)
@@ -96,12 +96,18 @@ def encode(content: Advertisement, mac: bytes, lifetime_s: int) -> bytes:
         _SOURCE.pack(1, 1, mac),
         *(
             _PREFIX.pack(
-                3, 4, prefix.network.prefixlen, 0x80 | 0x40 * prefix.autonomous, VALID_S,
-                0 if prefix.ended else PREFERRED_S, 0, prefix.network.network_address.packed,
+                3,
+                4,
+                prefix.network.prefixlen,
+                0x80 | 0x40 * prefix.autonomous,
+                VALID_S,
+                0 if prefix.ended else PREFERRED_S,
+                0,
+                prefix.network.network_address.packed,
             )
             for prefix in content.prefixes
         ),
-    ]  # fmt: skip
+    ]
     if content.dns:
         parts += [_DNS.pack(25, 1 + 2 * len(content.dns), 0, lifetime_s), *(server.packed for server in content.dns)]
     return b"".join(parts)
@@ -115,17 +121,20 @@ class AdvertisingSocket:
 
     def __init__(self) -> None:
         try:
-            self._socket = socket.socket(
-                socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6
-            )
+            self._socket = socket.socket(socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6)
         except OSError as error:
-            raise NetworkError(Sentence("An ICMPv6 socket cannot be opened: %(why)s", why=cause_of(error)),
-                               Sentence("The agent needs CAP_NET_RAW.")) from error
+            raise NetworkError(
+                Sentence("An ICMPv6 socket cannot be opened: %(why)s", why=cause_of(error)),
+                Sentence("The agent needs CAP_NET_RAW."),
+            ) from error
         self._socket.setsockopt(socket.IPPROTO_ICMPV6, _ICMP6_FILTER, _ONLY_ROUTERS)
         for option, value in (
-            (socket.IPV6_RECVPKTINFO, 1), (socket.IPV6_RECVHOPLIMIT, 1), (socket.IPV6_MULTICAST_HOPS, 255),
-            (socket.IPV6_MULTICAST_LOOP, 0), (_IPV6_MULTICAST_ALL, 0),
-        ):  # fmt: skip
+            (socket.IPV6_RECVPKTINFO, 1),
+            (socket.IPV6_RECVHOPLIMIT, 1),
+            (socket.IPV6_MULTICAST_HOPS, 255),
+            (socket.IPV6_MULTICAST_LOOP, 0),
+            (_IPV6_MULTICAST_ALL, 0),
+        ):
             self._socket.setsockopt(socket.IPPROTO_IPV6, option, value)
 
     def fileno(self) -> int:
@@ -139,9 +148,10 @@ class AdvertisingSocket:
         for group in (_ALL_ROUTERS, _ALL_NODES):
             with contextlib.suppress(OSError):
                 self._socket.setsockopt(
-                    socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP,
+                    socket.IPPROTO_IPV6,
+                    socket.IPV6_JOIN_GROUP,
                     socket.inet_pton(socket.AF_INET6, group) + struct.pack("=I", index),
-                )  # fmt: skip
+                )
 
     def solicit(self, index: int) -> None:
         """Send a router solicitation."""

@@ -68,9 +68,10 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
         requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
         found = _find(requests, name)
     if found is None:
-        raise NetworkError(Sentence("The kernel did not create the device for the virtual MAC on %(name)s.",
-                                    name=parent.name),
-                           Sentence("Check that the kernel supports macvlan."))
+        raise NetworkError(
+            Sentence("The kernel did not create the device for the virtual MAC on %(name)s.", name=parent.name),
+            Sentence("Check that the kernel supports macvlan."),
+        )
     prepare_port(name)
     # Replies leave through the parent port, so strict reverse-path filtering would drop incoming packets.
     write_sysctl(Path("ipv4/conf") / name / "rp_filter", "2")

@@ -33,11 +33,15 @@ _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|dmz|br|bond|sync|back)[0-9
 _LIKE_A_PIECE = re.compile(
     r"(([-–—~+&.:>→]+|to|and|bis|thru|through|until|à|tot|t/m) ?\.?([0-9]{1,3}|[0-9a-f]{1,2}|[0-9][0-9a-f]{2,3}(?<!\d))"
     r"|255\. ?255\S*"
-    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])", re.I)
+    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])",
+    re.I,
+)
 #: A number at the beginning of a note, or set apart at its end, may be a prefix length.
 _LIKE_A_LENGTH = re.compile(
     r"^(?:(?:subnet|pr.fi[xj]e?|m.s[kq]\w*|len|length|bits)[ :=]+|[(\[∕⁄])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])"
-    r"|\D(?:,| /) ([0-9]{1,3}) ?(?:$|,)", re.I)
+    r"|\D(?:,| /) ([0-9]{1,3}) ?(?:$|,)",
+    re.I,
+)
 
 
 @dataclass
@@ -54,8 +58,10 @@ class AliasList:
 
     def as_dict(self) -> Json:
         """Return the preview."""
-        return {"aliases": [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)],
-                "left_out": self.left_out}
+        return {
+            "aliases": [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)],
+            "left_out": self.left_out,
+        }
 
     def by_line(self, findings: Iterable[Finding], before: Json) -> list[Finding]:
         """Return findings of the rules or the agent, each with the line that it is about.
@@ -63,8 +69,12 @@ class AliasList:
         :param before: the settings to which the list is added.
         """
         lines = {f"aliases.{at}": line for at, line in enumerate(self.lines, len(before.get("aliases", [])))}
-        return [replace(finding, text=_("Line %(n)s: %(why)s", n=line, why=finding.text))
-                if (line := lines.get(finding.field.rpartition(".")[0])) else finding for finding in findings]
+        return [
+            replace(finding, text=_("Line %(n)s: %(why)s", n=line, why=finding.text))
+            if (line := lines.get(finding.field.rpartition(".")[0]))
+            else finding
+            for finding in findings
+        ]
 
 
 def decoded(data: bytes) -> str:
@@ -81,7 +91,8 @@ def decoded(data: bytes) -> str:
     except UnicodeDecodeError as error:
         raise RequestRefused(
             _("Line %(n)s of the file cannot be read as text in UTF-8.", n=data.count(b"\n", 0, error.start) + 1),
-            _("Save it as UTF-8; in a spreadsheet, as “CSV UTF-8”.")) from None
+            _("Save it as UTF-8; in a spreadsheet, as “CSV UTF-8”."),
+        ) from None
 
 
 def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
@@ -119,9 +130,14 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
             count += int(written.last) - int(written.first) + 1
             if count > MAX_ALIASES:
                 raise ChecksFailed(
-                    [Finding("count",
-                             _("Line %(n)s: At most %(most)s entries are allowed.", n=at + 1, most=MAX_ALIASES),
-                             _("Remove the extra entries."), "lines")],
+                    [
+                        Finding(
+                            "count",
+                            _("Line %(n)s: At most %(most)s entries are allowed.", n=at + 1, most=MAX_ALIASES),
+                            _("Remove the extra entries."),
+                            "lines",
+                        )
+                    ],
                 )
             rows = edit.aliases(written, written.port or port, note, ports)
         except ValueError as error:
@@ -197,8 +213,12 @@ def _in_order(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
     plain = parsing.tidy(line)
     if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
-        raise ValueError(_("The number after the comma is ambiguous. Write a prefix length after a slash, and each "
-                           "address on its own line."))
+        raise ValueError(
+            _(
+                "The number after the comma is ambiguous. Write a prefix length after a slash, and each "
+                "address on its own line."
+            )
+        )
     separator = next((sign for sign in line.strip() if sign in SEPARATORS), ",")
     try:
         (address, *rest), _taken = cells([line.strip()], separator)
@@ -215,8 +235,9 @@ def _in_order(line: str, ports: Collection[str]) -> str:
         elif not (port or written.port) and parsing.port(cell, ports) in ports:
             port = f"@{parsing.port(cell, ports)}"
         elif port and parsing.port(cell, ports) in ports:
-            raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.",
-                               one=port[1:], other=cell))
+            raise ValueError(
+                _("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=port[1:], other=cell)
+            )
         else:
             note.append(cell)
     return f"{address}{port} {', '.join(note)}".strip()
@@ -270,8 +291,12 @@ def _second_address(written: parsing.ParsedAddress, note: str) -> str:
 
 
 def _wrong(at: int, line: str, why: str) -> Finding:
-    return Finding("malformed", _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
-                   _("Correct the line, or begin it with #."), "lines")
+    return Finding(
+        "malformed",
+        _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
+        _("Correct the line, or begin it with #."),
+        "lines",
+    )
 
 
 def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
@@ -279,8 +304,10 @@ def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
     if len(wrong) > MAX_REPORTED:
         more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - MAX_REPORTED)
         shown.append(Finding("malformed", more, _("Correct the first errors, then try again."), "lines"))
-    return ChecksFailed(shown or [Finding(
-        "malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")])
+    return ChecksFailed(
+        shown
+        or [Finding("malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")]
+    )
 
 
 def _too_long() -> ChecksFailed:
@@ -289,7 +316,10 @@ def _too_long() -> ChecksFailed:
 
 
 def add(
-    call: Callable[..., Json], lines: str = "", port: str = "", dry_run: bool = False,
+    call: Callable[..., Json],
+    lines: str = "",
+    port: str = "",
+    dry_run: bool = False,
     confirm_within_s: int | None = None,
 ) -> Json:
     """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.

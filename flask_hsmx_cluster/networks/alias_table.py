@@ -17,15 +17,15 @@ ROW_LINES = 8
 #: Column names by kind of content, reduced to lower-case letters; in English, German, French and Dutch.
 _COLUMNS = {
     "address": "(public|external|virtual|alias|from|start(ing)?|first)?(ipv?)?"
-               "(ips?|ipv|addr|add?res(s|ses?|sen?)?(ipv?)?|alias(es)?|range)(prefix|cidr|(net)?mask)?"
-               "|(ip|range)?(from|first|start|von|van|début)|firstusable",
+    "(ips?|ipv|addr|add?res(s|ses?|sen?)?(ipv?)?|alias(es)?|range)(prefix|cidr|(net)?mask)?"
+    "|(ip|range)?(from|first|start|von|van|début)|firstusable",
     "last": "(ip|range)?(to|last|end(ing|e)?|final|stop|until|bis|tot|fin)(usable)?(ip)?(address)?",
     "prefix": "(sub)?(netz?|network)?mask(er?)?(bits|length)?|masque(desousréseau|réseau)?|prefix(len|length)?|cidr"
-              "|bits|len(gth)?",
+    "|bits|len(gth)?",
     "subnet": "subnetz?|sousréseau",
     "port": "(network)?(port|interface)(name)?|iface|dev|nic|schnittstelle",
     "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose|bemerkung|beschreibung|kommentar|notiz"
-            "|remarque|commentaire|nom|opmerking|omschrijving|naam",
+    "|remarque|commentaire|nom|opmerking|omschrijving|naam",
 }
 _COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
 #: A column with such a name may hold prefix lengths, in any position.
@@ -52,12 +52,15 @@ class Header:
 
         :raises ValueError: with a message for the user.
         """
-        if any(row[len(self.kinds):]):
-            raise ValueError(_("The row has more cells than the header. If a note contains the separator, put the note "
-                               "in quotes."))
+        if any(row[len(self.kinds) :]):
+            raise ValueError(
+                _("The row has more cells than the header. If a note contains the separator, put the note in quotes.")
+            )
         # A subnet's column holds netmasks, or else networks, names or numbers.
-        kinds = [kind if kind != "subnet" else "prefix" if is_prefix(cell) else ""
-                 for kind, cell in zip(self.kinds, row, strict=False)]
+        kinds = [
+            kind if kind != "subnet" else "prefix" if is_prefix(cell) else ""
+            for kind, cell in zip(self.kinds, row, strict=False)
+        ]
         by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
         for name, kind, cell in zip(self.names, kinds, row, strict=False):
             if not name and parsing.address_in(cell) and not is_prefix(cell):
@@ -66,8 +69,10 @@ class Header:
                 by_kind[kind].append(cell)
         if len(by_kind["address"]) != 1:
             raise ValueError(_("A row needs one address; this one has %(n)s.", n=len(by_kind["address"])))
-        written = parsing.parse_address("-".join(by_kind["address"] + by_kind["last"])
-                                + "".join(f" /{cell.removeprefix('/')}" for cell in by_kind["prefix"]))
+        written = parsing.parse_address(
+            "-".join(by_kind["address"] + by_kind["last"])
+            + "".join(f" /{cell.removeprefix('/')}" for cell in by_kind["prefix"])
+        )
         for cell in by_kind["port"]:
             written = replace(written, port=parsing.port_of(written, cell, ports))
         beside = self.kinds.index("address") + 1
@@ -77,8 +82,9 @@ class Header:
             if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
                 raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
             if not kind and not _LIKE_A_NEIGHBOUR.search(name) and may_end_a_range(written, cell):
-                raise ValueError(_("%(cell)s may be the end of a range. Name its column last, or remove it.",
-                                   cell=cell))
+                raise ValueError(
+                    _("%(cell)s may be the end of a range. Name its column last, or remove it.", cell=cell)
+                )
         for cell in by_kind[""] + by_kind["note"]:
             if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))

@@ -100,8 +100,10 @@ def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
     slaac, with other settings from DHCPv6. dhcp: guests get their addresses from DHCPv6.
     """
     word = "" if kind == "none" else kind
-    save_change(lambda settings: _typed(
-        "networks.advertise", lambda: edit.with_advertisements(settings, address, word, dns)), as_json)
+    save_change(
+        lambda settings: _typed("networks.advertise", lambda: edit.with_advertisements(settings, address, word, dns)),
+        as_json,
+    )
 
 
 @_network_command
@@ -177,8 +179,11 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
     accepted too. Use - to read them from standard input.
     """
     if names == ("-",):
-        names = tuple(line for line in _text(sys.stdin.buffer).splitlines()
-                      if not line.startswith(_BELOW) or parsing.address_in(parsing.tidy(line).partition(" ")[0]))
+        names = tuple(
+            line
+            for line in _text(sys.stdin.buffer).splitlines()
+            if not line.startswith(_BELOW) or parsing.address_in(parsing.tidy(line).partition(" ")[0])
+        )
     save_change(lambda settings: edit.removed(settings, names), as_json)
 
 
@@ -206,11 +211,12 @@ def interfaces(as_json: bool) -> None:
 @click.argument("port", metavar="INTERFACE")
 @click.argument("gateway")
 @click.argument("addresses", nargs=-1, metavar="[ADDRESS/PREFIX...]")
-@click.option("--apart/--together", default=None,
-              help="Allow the two gateways' addresses to be in different subnets, or require one subnet.")
-def set_interface(
-    port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None, as_json: bool
-) -> None:
+@click.option(
+    "--apart/--together",
+    default=None,
+    help="Allow the two gateways' addresses to be in different subnets, or require one subnet.",
+)
+def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None, as_json: bool) -> None:
     """Set a gateway's own addresses.
 
     Without addresses, the GATEWAY's own network configuration manages INTERFACE.
@@ -220,8 +226,15 @@ def set_interface(
     node_id = next((node["node_id"] for node in held["settings"]["nodes"] if node["name"] == gateway), None)
     if node_id is None:
         names = ", ".join(node["name"] for node in held["settings"]["nodes"])
-        raise ChecksFailed([Finding("malformed", _("No gateway is called %(name)s.", name=gateway),
-                                    _("Use one of these names: %(names)s.", names=names))])
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    _("No gateway is called %(name)s.", name=gateway),
+                    _("Use one of these names: %(names)s.", names=names),
+                )
+            ]
+        )
     port = parsing.port(port, _ports())
     wanted = interfaces_edit.with_addresses(held["settings"], port, {node_id: read["addresses"]}, apart)
     save(held, wanted, as_json)
@@ -281,13 +294,15 @@ def _text(file: IO[bytes]) -> str:
     try:
         return alias_import.decoded(file.read(alias_import.MAX_FILE + 1))
     except OSError as error:
-        raise RequestRefused(_("The file cannot be read: %(why)s.", why=cause_of(error)),
-                             _("Check the file name and its permissions.")) from None
+        raise RequestRefused(
+            _("The file cannot be read: %(why)s.", why=cause_of(error)), _("Check the file name and its permissions.")
+        ) from None
 
 
 def _typed(field: str, read: Callable[[], T]) -> T:
     try:
         return read()
     except ValueError as error:
-        raise ChecksFailed([Finding("malformed", str(error), _("Run the command with `--help` for the format."),
-                                    field)]) from None
+        raise ChecksFailed(
+            [Finding("malformed", str(error), _("Run the command with `--help` for the format."), field)]
+        ) from None

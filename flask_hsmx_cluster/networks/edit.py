@@ -57,18 +57,33 @@ def kind(key: str) -> str:
 def entries(settings: Json, text: str = "") -> list[Entry]:
     """Return the entries that contain a text, in the order of the settings."""
     found = [
-        *(Entry("networks", _host(row["address"]), row["address"], row["port"], row.get("name", ""),
-                row.get("advertise", ""), row.get("dns") or "")
-          for row in settings.get("networks", [])),
-        *(Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", ""))
-          for row in settings.get("aliases", [])),
-        *(Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
-          for row in settings.get("routes", [])),
+        *(
+            Entry(
+                "networks",
+                _host(row["address"]),
+                row["address"],
+                row["port"],
+                row.get("name", ""),
+                row.get("advertise", ""),
+                row.get("dns") or "",
+            )
+            for row in settings.get("networks", [])
+        ),
+        *(
+            Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", ""))
+            for row in settings.get("aliases", [])
+        ),
+        *(
+            Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
+            for row in settings.get("routes", [])
+        ),
     ]
     wanted = parsing.tidy(text).lower()
-    return [
-        entry for entry in found if wanted in f"{entry.address}\n{entry.port}\n{entry.words}".lower()
-    ] if wanted else found
+    return (
+        [entry for entry in found if wanted in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
+        if wanted
+        else found
+    )
 
 
 def kept(settings: Json) -> Json:
@@ -86,7 +101,9 @@ def network(
     """
     written = parsing.single(address)
     return {
-        "address": str(fields.with_prefix(written)), "port": _port(written, port, ports), "name": _words(name),
+        "address": str(fields.with_prefix(written)),
+        "port": _port(written, port, ports),
+        "name": _words(name),
         **_advertised(advertise, dns),
     }
 
@@ -102,10 +119,15 @@ def with_advertisements(settings: Json, name: str, advertise: str, dns: str = ""
     if wanted not in {_host(row["address"]) for row in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
     advertised = _advertised(advertise, dns)
-    return {**settings, "networks": [
-        {**{key: row[key] for key in row if key not in ("advertise", "dns")}, **advertised}
-        if _host(row["address"]) == wanted else row for row in rows
-    ]}
+    return {
+        **settings,
+        "networks": [
+            {**{key: row[key] for key in row if key not in ("advertise", "dns")}, **advertised}
+            if _host(row["address"]) == wanted
+            else row
+            for row in rows
+        ],
+    }
 
 
 def aliases(written: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[Json]:
@@ -122,8 +144,11 @@ def route(destination: str, via: str, port: str = "", ports: Collection[str] = (
 
     :raises ValueError: with a message for the user.
     """
-    return {"destination": str(fields.network(destination)), "via": str(fields.reference(via.partition("@")[0])),
-            "port": parsing.port_of(parsing.single(via), port, ports) or None}
+    return {
+        "destination": str(fields.network(destination)),
+        "via": str(fields.reference(via.partition("@")[0])),
+        "port": parsing.port_of(parsing.single(via), port, ports) or None,
+    }
 
 
 def named(settings: Json, key: str, name: str) -> Entry:
@@ -154,8 +179,16 @@ def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
     """
     found = [*settings.get(key, []), *rows]
     if len(found) > _LIMITS[key]:
-        raise ChecksFailed([Finding("count", _("At most %(n)s entries are allowed.", n=_LIMITS[key]),
-                                    _("Remove the extra entries."), key)])
+        raise ChecksFailed(
+            [
+                Finding(
+                    "count",
+                    _("At most %(n)s entries are allowed.", n=_LIMITS[key]),
+                    _("Remove the extra entries."),
+                    key,
+                )
+            ]
+        )
     return {**settings, key: found}
 
 
@@ -181,10 +214,16 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
         if (count := count + len(found)) > most:
             raise RequestRefused(_("More than %(n)s entries were specified.", n=most), _("Name each entry once."))
         gone |= {(entry.key, entry.address) for entry in found}
-    return {**settings, **{
-        key: [row for row in settings[key] if (key, row["destination" if key == "routes" else "address"]) not in gone]
-        for key in config.KEYS if key in settings
-    }}
+    return {
+        **settings,
+        **{
+            key: [
+                row for row in settings[key] if (key, row["destination" if key == "routes" else "address"]) not in gone
+            ]
+            for key in config.KEYS
+            if key in settings
+        },
+    }
 
 
 def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
@@ -195,8 +234,13 @@ def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[E
     found = []
     for address in written.addresses():
         name = str(address.ip if written.prefix is None else address)
-        fitting = [entry for entry in by_host.get(str(address.ip), []) if name in (entry.name, entry.address)
-                   and key in ("", entry.key) and written.port.lower() in ("", entry.port.lower())]
+        fitting = [
+            entry
+            for entry in by_host.get(str(address.ip), [])
+            if name in (entry.name, entry.address)
+            and key in ("", entry.key)
+            and written.port.lower() in ("", entry.port.lower())
+        ]
         if not fitting:
             raise _missing(f"{name}@{written.port}" if written.port else name)
         # A route to one host and an alias can be printed alike; only the route has no shorter name.
@@ -213,10 +257,12 @@ def _after(words: str, text: str) -> str:
 
 
 def _missing(name: str, why: str = "") -> RequestRefused:
-    return RequestRefused(Sentence("%(value)s %(why)s",
-                                   value=_("There is no network, alias or route %(name)s.", name=name[:60]),
-                                   why=why).strip(),
-                          _("Check the current list."))
+    return RequestRefused(
+        Sentence(
+            "%(value)s %(why)s", value=_("There is no network, alias or route %(name)s.", name=name[:60]), why=why
+        ).strip(),
+        _("Check the current list."),
+    )
 
 
 def _advertised(advertise: str, dns: str) -> Json:
@@ -236,8 +282,9 @@ def _port(written: parsing.ParsedAddress, beside: str, ports: Collection[str]) -
     if not (name := parsing.port_of(written, beside, ports)):
         raise ValueError(_("Choose an interface."))
     if not PORT_NAME.fullmatch(name):
-        raise ValueError(_("“%(port)s” is not a valid interface name for %(address)s.", address=written.first,
-                           port=name[:40]))
+        raise ValueError(
+            _("“%(port)s” is not a valid interface name for %(address)s.", address=written.first, port=name[:40])
+        )
     return name
 
 
@@ -246,6 +293,7 @@ def _words(text: str) -> str:
     if len(text) > config.MAX_WORDS:
         raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_WORDS))
     if odd := next((sign for sign in text if not sign.isprintable()), ""):
-        raise ValueError(_("Remove the character U+%(code)04X from the name or note: it cannot be printed.",
-                           code=ord(odd)))
+        raise ValueError(
+            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(odd))
+        )
     return text

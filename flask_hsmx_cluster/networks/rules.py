@@ -77,20 +77,34 @@ def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
 
 def _check_counts(settings: Settings) -> Iterator[Finding]:
     for key, most, words in (
-        ("networks", MAX_NETWORKS, Sentence("guest networks")), ("aliases", MAX_ALIASES, Sentence("IP aliases")),
+        ("networks", MAX_NETWORKS, Sentence("guest networks")),
+        ("aliases", MAX_ALIASES, Sentence("IP aliases")),
         ("routes", MAX_ROUTES, Sentence("routes")),
     ):
         if len(getattr(settings, key)) > most:
-            yield Finding("count", Sentence("There are more than %(most)s %(words)s.", most=most, words=words),
-                          Sentence("Remove the extra entries."), key)
+            yield Finding(
+                "count",
+                Sentence("There are more than %(most)s %(words)s.", most=most, words=words),
+                Sentence("Remove the extra entries."),
+                key,
+            )
     if sum(alias.address.version == 6 for alias in settings.aliases) > MAX_ALIASES6:
-        yield Finding("count",
-                      Sentence("There are more than %(limit)s IPv6 aliases. Linux cannot renew more of them in time.",
-                               limit=MAX_ALIASES6),
-                      Sentence("Remove the extra aliases, or route a prefix to the virtual IP."), "aliases")
+        yield Finding(
+            "count",
+            Sentence(
+                "There are more than %(limit)s IPv6 aliases. Linux cannot renew more of them in time.",
+                limit=MAX_ALIASES6,
+            ),
+            Sentence("Remove the extra aliases, or route a prefix to the virtual IP."),
+            "aliases",
+        )
     if len(json.dumps(to_dict(settings))) > MAX_SIZE:
-        yield Finding("too_large", Sentence("The settings are larger than %(limit)s KB.", limit=MAX_SIZE // 1024),
-                      Sentence("Shorten the notes."), "aliases")
+        yield Finding(
+            "too_large",
+            Sentence("The settings are larger than %(limit)s KB.", limit=MAX_SIZE // 1024),
+            Sentence("Shorten the notes."),
+            "aliases",
+        )
 
 
 def _check_entries(settings: Settings) -> Iterator[Finding]:
@@ -98,48 +112,72 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
         if fault := address_fault(entry.address):
             yield bad_address(entry.address, fault, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
-            yield Finding("port_missing", Sentence("%(address)s has no valid interface.", address=entry.address),
-                          Sentence("Choose an interface."), f"{where}.port")
+            yield Finding(
+                "port_missing",
+                Sentence("%(address)s has no valid interface.", address=entry.address),
+                Sentence("Choose an interface."),
+                f"{where}.port",
+            )
         words = entry.name if isinstance(entry, Network) else entry.note
         if len(words) > MAX_WORDS or not words.isprintable():
-            yield Finding("words",
-                          Sentence("The name or note of %(address)s is longer than %(limit)s characters or contains "
-                                   "unprintable characters.", address=entry.address, limit=MAX_WORDS),
-                          Sentence("Shorten or correct it."),
-                          f"{where}.{'name' if isinstance(entry, Network) else 'note'}")
+            yield Finding(
+                "words",
+                Sentence(
+                    "The name or note of %(address)s is longer than %(limit)s characters or contains "
+                    "unprintable characters.",
+                    address=entry.address,
+                    limit=MAX_WORDS,
+                ),
+                Sentence("Shorten or correct it."),
+                f"{where}.{'name' if isinstance(entry, Network) else 'note'}",
+            )
         if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST[entry.address.version]:
-            yield Finding("network_size",
-                          Sentence("%(address)s is a single address, not a network.", address=entry.address),
-                          Sentence("Enter the network's prefix length, or add the address as an IP alias."),
-                          f"{where}.address")
+            yield Finding(
+                "network_size",
+                Sentence("%(address)s is a single address, not a network.", address=entry.address),
+                Sentence("Enter the network's prefix length, or add the address as an IP alias."),
+                f"{where}.address",
+            )
 
 
 def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     """Warn of a port that one gateway lacks. Refuse a port that both lack: it is a typo."""
     names = {node.node_id: node.name for node in settings.nodes}
-    cables = {
-        end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()
-    }
+    cables = {end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()}
     first = {
         entry.port: (where, entry) for where, entry in reversed(entries(settings)) if PORT_NAME.fullmatch(entry.port)
     }
     for port, (where, entry) in first.items():
         lacking = [names.get(node, Sentence("The other gateway")) for node, ports in known.items() if port not in ports]
         if lacking:
-            yield Finding("port_missing",
-                          Sentence("Neither gateway has an interface %(port)s for %(address)s.", port=port,
-                                   address=entry.address)
-                          if len(lacking) > 1
-                          else Sentence("%(name)s has no interface %(port)s, so %(address)s would be missing while it "
-                                        "is active.", name=lacking[0], port=port, address=entry.address),
-                          Sentence("Interfaces must have the same names on both gateways. Create the interface, or "
-                                   "choose another."),
-                          f"{where}.port", blocking=len(lacking) == len(settings.nodes))
+            yield Finding(
+                "port_missing",
+                Sentence("Neither gateway has an interface %(port)s for %(address)s.", port=port, address=entry.address)
+                if len(lacking) > 1
+                else Sentence(
+                    "%(name)s has no interface %(port)s, so %(address)s would be missing while it is active.",
+                    name=lacking[0],
+                    port=port,
+                    address=entry.address,
+                ),
+                Sentence(
+                    "Interfaces must have the same names on both gateways. Create the interface, or choose another."
+                ),
+                f"{where}.port",
+                blocking=len(lacking) == len(settings.nodes),
+            )
         if port in cables:
-            yield Finding("on_cable",
-                          Sentence("%(address)s is on %(port)s, which links the two gateways and has no guests.",
-                                   address=entry.address, port=port),
-                          Sentence("Choose the interface of a guest network."), f"{where}.port", blocking=False)
+            yield Finding(
+                "on_cable",
+                Sentence(
+                    "%(address)s is on %(port)s, which links the two gateways and has no guests.",
+                    address=entry.address,
+                    port=port,
+                ),
+                Sentence("Choose the interface of a guest network."),
+                f"{where}.port",
+                blocking=False,
+            )
 
 
 def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -151,16 +189,22 @@ def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]
     for where, entry in entries(settings):
         address = entry.address.ip
         if address in seen:
-            yield Finding("duplicate",
-                          Sentence("%(address)s is entered twice: it is already %(seen)s.", address=address,
-                                   seen=seen[address]),
-                          Sentence("Remove one of the two entries."), f"{where}.address")
+            yield Finding(
+                "duplicate",
+                Sentence("%(address)s is entered twice: it is already %(seen)s.", address=address, seen=seen[address]),
+                Sentence("Remove one of the two entries."),
+                f"{where}.address",
+            )
         elif address in own:
-            yield Finding("is_own", Sentence("%(address)s is one gateway's own address.", address=address),
-                          Sentence("Choose a free address, or remove it from that gateway's network settings."),
-                          f"{where}.address")
+            yield Finding(
+                "is_own",
+                Sentence("%(address)s is one gateway's own address.", address=address),
+                Sentence("Choose a free address, or remove it from that gateway's network settings."),
+                f"{where}.address",
+            )
         seen.setdefault(
-            address, Sentence("a network's gateway address") if isinstance(entry, Network) else Sentence("an IP alias"),
+            address,
+            Sentence("a network's gateway address") if isinstance(entry, Network) else Sentence("an IP alias"),
         )
 
 
@@ -184,11 +228,20 @@ def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]])
             continue
         seen.add(place)
         for port, network, whose in placed.overlapping(entry.port, entry.address):
-            yield Finding("subnet_overlap",
-                          Sentence("%(address)s on %(port)s overlaps the network %(network)s on %(other_port)s "
-                                   "(%(whose)s). Packets would use the wrong interface.", address=entry.address,
-                                   port=entry.port, network=network.network, whose=whose, other_port=port),
-                          _NO_OVERLAP, f"{where}.address")
+            yield Finding(
+                "subnet_overlap",
+                Sentence(
+                    "%(address)s on %(port)s overlaps the network %(network)s on %(other_port)s "
+                    "(%(whose)s). Packets would use the wrong interface.",
+                    address=entry.address,
+                    port=entry.port,
+                    network=network.network,
+                    whose=whose,
+                    other_port=port,
+                ),
+                _NO_OVERLAP,
+                f"{where}.address",
+            )
             break
         if isinstance(entry, Network) and place not in others:
             placed.add(*place, Sentence("a guest network"))
@@ -204,32 +257,56 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
     for at, network in enumerate(settings.networks):
         where = f"networks.{at}"
         if network.advertise and network.address.version == 4:
-            yield Finding("advertise",
-                          Sentence("%(address)s is an IPv4 network. Router advertisements exist only in IPv6.",
-                                   address=network.address),
-                          Sentence("Switch router advertisements off for it."), f"{where}.advertise")
+            yield Finding(
+                "advertise",
+                Sentence(
+                    "%(address)s is an IPv4 network. Router advertisements exist only in IPv6.", address=network.address
+                ),
+                Sentence("Switch router advertisements off for it."),
+                f"{where}.advertise",
+            )
         elif network.autonomous and network.address.network.prefixlen != 64:
-            yield Finding("advertise",
-                          Sentence("%(address)s is not a /64. Guests can configure their own addresses (SLAAC) only in "
-                                   "a /64.", address=network.address),
-                          Sentence("Use the prefix length 64, or assign addresses by DHCPv6."), f"{where}.advertise")
+            yield Finding(
+                "advertise",
+                Sentence(
+                    "%(address)s is not a /64. Guests can configure their own addresses (SLAAC) only in a /64.",
+                    address=network.address,
+                ),
+                Sentence("Use the prefix length 64, or assign addresses by DHCPv6."),
+                f"{where}.advertise",
+            )
         if network.dns is not None and not network.advertise:
-            yield Finding("dns",
-                          Sentence("The DNS server %(dns)s is not advertised to guests in %(address)s.",
-                                   address=network.address, dns=network.dns),
-                          Sentence("Switch router advertisements on, or remove the DNS server."), f"{where}.dns")
+            yield Finding(
+                "dns",
+                Sentence(
+                    "The DNS server %(dns)s is not advertised to guests in %(address)s.",
+                    address=network.address,
+                    dns=network.dns,
+                ),
+                Sentence("Switch router advertisements on, or remove the DNS server."),
+                f"{where}.dns",
+            )
         elif network.dns is not None and (
-            fault := address_fault(ip_interface(network.dns)) if network.dns.version == 6
+            fault := address_fault(ip_interface(network.dns))
+            if network.dns.version == 6
             else Sentence("is not an IPv6 address")
         ):
-            yield Finding("dns", Sentence("The DNS server %(dns)s %(fault)s.", dns=network.dns, fault=fault),
-                          Sentence("Enter its IPv6 address."), f"{where}.dns")
+            yield Finding(
+                "dns",
+                Sentence("The DNS server %(dns)s %(fault)s.", dns=network.dns, fault=fault),
+                Sentence("Enter its IPv6 address."),
+                f"{where}.dns",
+            )
         advertised[network.port] += bool(network.advertise)
         if network.advertise and advertised[network.port] == MAX_ADVERTISED + 1:
-            yield Finding("count",
-                          Sentence("More than %(limit)s networks on %(port)s are advertised.", limit=MAX_ADVERTISED,
-                                   port=network.port),
-                          Sentence("Switch router advertisements off for some of them."), f"{where}.advertise")
+            yield Finding(
+                "count",
+                Sentence(
+                    "More than %(limit)s networks on %(port)s are advertised.", limit=MAX_ADVERTISED, port=network.port
+                ),
+                Sentence("Switch router advertisements off for some of them."),
+                f"{where}.advertise",
+            )
 
 
 def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
@@ -237,7 +314,8 @@ def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
     shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
     return next(
         (
-            (entry.port, entry.address) for entry in shared
+            (entry.port, entry.address)
+            for entry in shared
             if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
         ),
         None,
@@ -250,35 +328,58 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
     for at, route in enumerate(settings.routes):
         where, target = f"routes.{at}", route.destination
         if route.port is not None and not PORT_NAME.fullmatch(route.port):
-            yield Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."),
-                          f"{where}.port")
+            yield Finding(
+                "port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), f"{where}.port"
+            )
         if target.is_multicast or target.is_loopback or target.is_link_local:
-            yield Finding("destination", Sentence("%(target)s is not a valid destination for a route.", target=target),
-                          Sentence("Enter a different network."), f"{where}.destination")
+            yield Finding(
+                "destination",
+                Sentence("%(target)s is not a valid destination for a route.", target=target),
+                Sentence("Enter a different network."),
+                f"{where}.destination",
+            )
         elif any(target.network_address in link and target.prefixlen >= link.prefixlen for link in links):
-            yield Finding("destination",
-                          Sentence("%(target)s is in the network of a link between the gateways. This route would "
-                                   "break that link.", target=target),
-                          Sentence("Remove the route, or enter a different network. The gateways need no route to each "
-                                   "other."),
-                          f"{where}.destination")
+            yield Finding(
+                "destination",
+                Sentence(
+                    "%(target)s is in the network of a link between the gateways. This route would break that link.",
+                    target=target,
+                ),
+                Sentence("Remove the route, or enter a different network. The gateways need no route to each other."),
+                f"{where}.destination",
+            )
         elif target in seen:
-            yield Finding("duplicate", Sentence("There are two routes to %(target)s.", target=target),
-                          Sentence("Remove one of the two entries."), f"{where}.destination")
+            yield Finding(
+                "duplicate",
+                Sentence("There are two routes to %(target)s.", target=target),
+                Sentence("Remove one of the two entries."),
+                f"{where}.destination",
+            )
         seen.add(target)
         if route.via.version != target.version:
-            yield Finding("via", Sentence("%(via)s cannot be the router for %(target)s.", via=route.via, target=target),
-                          Sentence("Use IPv4 for both or IPv6 for both."), f"{where}.via")
+            yield Finding(
+                "via",
+                Sentence("%(via)s cannot be the router for %(target)s.", via=route.via, target=target),
+                Sentence("Use IPv4 for both or IPv6 for both."),
+                f"{where}.via",
+            )
         elif (found := router_of(settings, route)) is not None:
             if fault := address_fault(ip_interface(f"{route.via}/{found[1].network.prefixlen}")):
-                yield Finding("via", Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),
-                              Sentence("Enter the router's address."), f"{where}.via")
+                yield Finding(
+                    "via",
+                    Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),
+                    Sentence("Enter the router's address."),
+                    f"{where}.via",
+                )
         else:
-            yield Finding("via",
-                          Sentence("The router %(via)s is not in a shared network on %(port)s.", via=route.via,
-                                   port=route.port)
-                          if route.port
-                          else Sentence("The router %(via)s is not in a shared network.", via=route.via),
-                          Sentence("Add the router's network first. A route through a gateway's own network belongs in "
-                                   "that gateway's network settings."),
-                          f"{where}.via")
+            yield Finding(
+                "via",
+                Sentence("The router %(via)s is not in a shared network on %(port)s.", via=route.via, port=route.port)
+                if route.port
+                else Sentence("The router %(via)s is not in a shared network.", via=route.via),
+                Sentence(
+                    "Add the router's network first. A route through a gateway's own network belongs in "
+                    "that gateway's network settings."
+                ),
+                f"{where}.via",
+            )

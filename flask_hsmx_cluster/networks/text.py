@@ -34,5 +34,6 @@ def state(port: Mapping[str, Any] | None) -> str:
         return _("not sent: %(why)s", why=_(port["problem"]))
     if port["last_s"] is None:
         return _("sent by the active gateway")
-    return _("sent for %(since)s, the last one %(last)s ago",
-             since=duration(port["since_s"]), last=duration(port["last_s"]))
+    return _(
+        "sent for %(since)s, the last one %(last)s ago", since=duration(port["since_s"]), last=duration(port["last_s"])
+    )

@@ -64,8 +64,11 @@ class NetworkForm(_NetworkForm):
     kind, key = "network", "networks"
 
     def rows(self) -> list[Json]:
-        return [edit.network(
-            self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports)]
+        return [
+            edit.network(
+                self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports
+            )
+        ]
 
 
 class AliasForm(_NetworkForm):
@@ -111,7 +114,8 @@ class RouteForm(_NetworkForm):
 class NetworksPage(EntryPage):
     endpoint, edit_template = "networks", "network_edit"
     forms: Mapping[str, type[_NetworkForm]] = {
-        form.kind: form for form in (NetworkForm, AliasForm, AliasListForm, RouteForm)}
+        form.kind: form for form in (NetworkForm, AliasForm, AliasListForm, RouteForm)
+    }
 
     def add(self, kind: str = "") -> Answer:
         """Add entries, or preview a list of aliases."""
@@ -141,10 +145,18 @@ class NetworksPage(EntryPage):
         advertises = any(network.get("advertise") for network in self.settings.get("networks", []))
         titles = {"networks": _("Network"), "aliases": _("IP alias"), "routes": _("Route")}
         return {
-            "forms": forms, "opened": sent.kind if sent else "", "preview": None, "filter": text, "found": len(found),
-            "entries": found[number * PAGE : (number + 1) * PAGE], "number": number, "last": last,
-            "counts": {key: len(self.settings.get(key, [])) for key in titles}, "title": titles.get,
-            "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)}, "advertising": advertising,
+            "forms": forms,
+            "opened": sent.kind if sent else "",
+            "preview": None,
+            "filter": text,
+            "found": len(found),
+            "entries": found[number * PAGE : (number + 1) * PAGE],
+            "number": number,
+            "last": last,
+            "counts": {key: len(self.settings.get(key, [])) for key in titles},
+            "title": titles.get,
+            "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)},
+            "advertising": advertising,
             "advertised": {row["port"]: row for row in call("status")["router_advertisements"]} if advertises else {},
             "remove": RevisionForm(**self.initial()),
         }
@@ -171,6 +183,10 @@ class NetworksPage(EntryPage):
 def register(blueprint: Blueprint) -> None:
     entry = "/networks/<any(network, alias):kind>/<name>"
     NetworksPage.register(
-        blueprint, index=("/networks", "networks"), add=("/networks/add/<kind>", "add_network"),
-        edit=(entry, "edit_network"), change=(entry, "change_network"), remove=("/networks/remove", "remove_networks"),
+        blueprint,
+        index=("/networks", "networks"),
+        add=("/networks/add/<kind>", "add_network"),
+        edit=(entry, "edit_network"),
+        change=(entry, "change_network"),
+        remove=("/networks/remove", "remove_networks"),
     )

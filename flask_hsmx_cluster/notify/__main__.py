@@ -52,8 +52,9 @@ def main() -> None:
 
 
 def _on_timeout(within_s: int, *_: object) -> None:
-    raise DeliveryFailed(Sentence("The server took more than %(seconds)s s.", seconds=within_s),
-                         Sentence("Check the server's log."))
+    raise DeliveryFailed(
+        Sentence("The server took more than %(seconds)s s.", seconds=within_s), Sentence("Check the server's log.")
+    )
 
 
 if __name__ == "__main__":

@@ -40,8 +40,9 @@ def _options(function: Function) -> Function:
     ):
         function = click.option(*names.split(), type=kind, help=text)(function)
     function = click.option("--on/--off", "enabled", default=None, help="Enable or disable the target.")(function)
-    return click.option("--password-stdin", is_flag=True,
-                        help="Read the password or the webhook's signing key from standard input.")(function)
+    return click.option(
+        "--password-stdin", is_flag=True, help="Read the password or the webhook's signing key from standard input."
+    )(function)
 
 
 @_notify_command

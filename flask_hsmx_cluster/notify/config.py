@@ -103,10 +103,13 @@ def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
         return dict(settings)
     stored = {_identity(target.as_dict()): target.password for target in present}
     rows = [_with_path(row, present) if isinstance(row, dict) else row for row in rows]
-    return {**settings, KEY: [
-        {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
-        for row in rows
-    ]}  # fmt: skip
+    return {
+        **settings,
+        KEY: [
+            {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
+            for row in rows
+        ],
+    }
 
 
 def mail_server(target: Target) -> tuple[str, int]:

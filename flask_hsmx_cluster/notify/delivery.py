@@ -60,30 +60,46 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
     """Translate a network or TLS error into a message with a remedy."""
     where = Sentence("%(host)s port %(port)s", host=host, port=port) if port else host
     if isinstance(error, socket.gaierror):
-        return DeliveryFailed(Sentence("The host name %(host)s cannot be resolved.", host=host),
-                              Sentence("Check the name and this gateway's DNS settings."))
+        return DeliveryFailed(
+            Sentence("The host name %(host)s cannot be resolved.", host=host),
+            Sentence("Check the name and this gateway's DNS settings."),
+        )
     if isinstance(error, ssl.SSLCertVerificationError):
-        return DeliveryFailed(Sentence("The certificate of %(host)s is not trusted: %(verify_message)s.",
-                                       host=host, verify_message=error.verify_message),
-                              Sentence("If it is the right server, enter its fingerprint."))  # fmt: skip
+        return DeliveryFailed(
+            Sentence(
+                "The certificate of %(host)s is not trusted: %(verify_message)s.",
+                host=host,
+                verify_message=error.verify_message,
+            ),
+            Sentence("If it is the right server, enter its fingerprint."),
+        )
     if isinstance(error, ssl.SSLError):
         old = getattr(error, "reason", None) in OLD_TLS_VERSION
         remedy = Sentence("Enable TLS 1.2 or later on the server.") if old else CHECK_PORT
         return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=handshake_failure(error)), remedy)
     if isinstance(error, TimeoutError):
-        return DeliveryFailed(Sentence("%(where)s does not answer in time.", where=where),
-                              Sentence("Check that it is reachable from this gateway."))
+        return DeliveryFailed(
+            Sentence("%(where)s does not answer in time.", where=where),
+            Sentence("Check that it is reachable from this gateway."),
+        )
     if isinstance(error, ConnectionRefusedError):
-        return DeliveryFailed(Sentence("%(where)s refuses the connection.", where=where),
-                              Sentence("Check that the server is running on this port."))
+        return DeliveryFailed(
+            Sentence("%(where)s refuses the connection.", where=where),
+            Sentence("Check that the server is running on this port."),
+        )
     if isinstance(error, FileNotFoundError):
-        return DeliveryFailed(Sentence("%(host)s does not exist on this gateway.", host=host),
-                              Sentence("Check that a syslog daemon is running."))
+        return DeliveryFailed(
+            Sentence("%(host)s does not exist on this gateway.", host=host),
+            Sentence("Check that a syslog daemon is running."),
+        )
     if isinstance(error, OSError) and error.strerror:
-        return DeliveryFailed(Sentence("%(where)s is not reachable: %(why)s.", where=where, why=cause_of(error)),
-                              Sentence("Check that it is reachable from this gateway."))
-    return DeliveryFailed(Sentence("%(where)s sent an unexpected reply: %(error)s",
-                                   where=where, error=excerpt(cause_of(error))))
+        return DeliveryFailed(
+            Sentence("%(where)s is not reachable: %(why)s.", where=where, why=cause_of(error)),
+            Sentence("Check that it is reachable from this gateway."),
+        )
+    return DeliveryFailed(
+        Sentence("%(where)s sent an unexpected reply: %(error)s", where=where, error=excerpt(cause_of(error)))
+    )
 
 
 def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
@@ -110,10 +126,17 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
     if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
-        raise DeliveryFailed(Sentence("The certificate of %(host)s does not match the configured fingerprint. Its "
-                                      "fingerprint is %(shown)s.", host=host, shown=shown),
-                             Sentence("If the certificate was renewed, enter the new fingerprint. If not, the "
-                                      "connection is being intercepted."))  # fmt: skip
+        raise DeliveryFailed(
+            Sentence(
+                "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
+                host=host,
+                shown=shown,
+            ),
+            Sentence(
+                "If the certificate was renewed, enter the new fingerprint. If not, the "
+                "connection is being intercepted."
+            ),
+        )
 
 
 def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
@@ -127,8 +150,9 @@ def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, h
                 shown = _fingerprint(untrusted.sock)
         except Exception:
             raise refused from None
-        raise DeliveryFailed(Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=shown),
-                             refused.remedy) from None
+        raise DeliveryFailed(
+            Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=shown), refused.remedy
+        ) from None
     try:
         check_fingerprint(connection.sock, fingerprint, host)
     except DeliveryFailed:

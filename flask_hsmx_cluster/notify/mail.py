@@ -50,32 +50,47 @@ def send(target: Target, message: Message) -> str:
                     server.quit()
         return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
-        raise DeliveryFailed(Sentence("%(host)s rejected the user name or password: %(error)s",
-                                      host=host, error=_reply_text(error, target)),
-                             Sentence("Enter them again.")) from None  # fmt: skip
+        raise DeliveryFailed(
+            Sentence(
+                "%(host)s rejected the user name or password: %(error)s", host=host, error=_reply_text(error, target)
+            ),
+            Sentence("Enter them again."),
+        ) from None
     except smtplib.SMTPSenderRefused as error:
-        raise DeliveryFailed(Sentence("%(host)s rejected the sender %(sender)s: %(error)s",
-                                      host=host, sender=target.sender, error=_reply_text(error, target)),
-                             Sentence("Use a sender address that this account may use.")) from None  # fmt: skip
+        raise DeliveryFailed(
+            Sentence(
+                "%(host)s rejected the sender %(sender)s: %(error)s",
+                host=host,
+                sender=target.sender,
+                error=_reply_text(error, target),
+            ),
+            Sentence("Use a sender address that this account may use."),
+        ) from None
     except smtplib.SMTPRecipientsRefused as error:
         raise DeliveryFailed(_not_accepted(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
-        raise DeliveryFailed(Sentence("%(host)s lacks a required feature: %(error)s", host=host,
-                                      error=excerpt(str(error))),
-                             Sentence("Choose another encryption setting or port.")) from None  # fmt: skip
+        raise DeliveryFailed(
+            Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=excerpt(str(error))),
+            Sentence("Choose another encryption setting or port."),
+        ) from None
     except smtplib.SMTPResponseException as error:
-        raise DeliveryFailed(Sentence("%(host)s rejected the e-mail: %(error)s",
-                                      host=host, error=_reply_text(error, target))) from None
+        raise DeliveryFailed(
+            Sentence("%(host)s rejected the e-mail: %(error)s", host=host, error=_reply_text(error, target))
+        ) from None
     except UnicodeEncodeError:
-        raise DeliveryFailed(Sentence("The mail server's user name and password must contain only ASCII characters."),
-                             Sentence("Choose another password.")) from None  # fmt: skip
+        raise DeliveryFailed(
+            Sentence("The mail server's user name and password must contain only ASCII characters."),
+            Sentence("Choose another password."),
+        ) from None
     except (smtplib.SMTPException, ValueError) as error:  # ValueError: invalid base64 in an AUTH challenge
         if isinstance(error.__context__, TimeoutError):  # smtplib reports a timeout as a disconnect
-            raise DeliveryFailed(Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port),
-                                 CHECK_PORT) from None  # fmt: skip
-        raise DeliveryFailed(Sentence("%(host)s does not answer with valid SMTP: %(error)s",
-                                      host=host, error=excerpt(str(error))),
-                             CHECK_PORT) from None  # fmt: skip
+            raise DeliveryFailed(
+                Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port), CHECK_PORT
+            ) from None
+        raise DeliveryFailed(
+            Sentence("%(host)s does not answer with valid SMTP: %(error)s", host=host, error=excerpt(str(error))),
+            CHECK_PORT,
+        ) from None
     except OSError as error:
         raise failure(error, host, port) from None
 
@@ -102,9 +117,13 @@ class _MailLayout(Layout):
     """For people: in the configured language and the gateway's time zone, with the user who caused an event."""
 
     labels = {
-        "raised": Sentence("ALARM"), "reminder": Sentence("REMINDER"), "over": Sentence("CLEARED"),
-        "passed": Sentence("RAISED AND CLEARED"), "event": Sentence("EVENT"), "test": Sentence("TEST"),
-    }  # fmt: skip
+        "raised": Sentence("ALARM"),
+        "reminder": Sentence("REMINDER"),
+        "over": Sentence("CLEARED"),
+        "passed": Sentence("RAISED AND CLEARED"),
+        "event": Sentence("EVENT"),
+        "test": Sentence("TEST"),
+    }
 
     def say(self, text: str) -> str:
         return Translator(self.message.language).gettext(text)
@@ -154,9 +173,10 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
             code, words = server.getreply()
         except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
             if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
-                raise DeliveryFailed(Sentence("The server did not receive the whole e-mail."),
-                                     Sentence("Check the server's log, and that large packets reach it "
-                                              "(MTU).")) from None  # fmt: skip
+                raise DeliveryFailed(
+                    Sentence("The server did not receive the whole e-mail."),
+                    Sentence("Check the server's log, and that large packets reach it (MTU)."),
+                ) from None
             return False
     if code // 100 != 2:
         raise smtplib.SMTPDataError(code, words)
@@ -174,8 +194,11 @@ def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     if confirmed:
         words = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=taken)
     else:
-        words = Sentence("The mail server received the whole e-mail for %(recipients)s, but did not confirm it. Its "
-                         "log shows whether the e-mail was sent.", recipients=taken)
+        words = Sentence(
+            "The mail server received the whole e-mail for %(recipients)s, but did not confirm it. Its "
+            "log shows whether the e-mail was sent.",
+            recipients=taken,
+        )
     if confirmed and not refused:
         return words
     permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}

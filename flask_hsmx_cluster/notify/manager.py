@@ -30,17 +30,44 @@ from .state import StateFile
 
 #: Key prefixes of alarms that both gateways raise for one cause. They are notified once.
 SHARED = (
-    "path_", "loss_", "settings_conflict", "settings_unfit", "scopes_differ", "quarantine_", "conflict_", "joining",
-    "mtu_", "settings_undelivered",
-)  # fmt: skip
+    "path_",
+    "loss_",
+    "settings_conflict",
+    "settings_unfit",
+    "scopes_differ",
+    "quarantine_",
+    "conflict_",
+    "joining",
+    "mtu_",
+    "settings_undelivered",
+)
 #: Events that are notified although their severity is only info.
 NOTIFIED = ("active", "joined", "left", "replaced", "maintenance", "copy_done")
 #: Events that are covered by an alarm, or by the peer's event *active*.
 COVERED = (
-    "alarm_", "degraded", "data_stale", "hold", "wait", "conflict", "clone", "peer_lost", "settings_conflict",
-    "apply_failed", "foreign_machine", "passive", "quarantined", "follow_failed", "stall", "late", "pairing_attempt",
-    "settings_pending", "settings_refused", "preflight", "was_replaced", "terms_used_up",
-)  # fmt: skip
+    "alarm_",
+    "degraded",
+    "data_stale",
+    "hold",
+    "wait",
+    "conflict",
+    "clone",
+    "peer_lost",
+    "settings_conflict",
+    "apply_failed",
+    "foreign_machine",
+    "passive",
+    "quarantined",
+    "follow_failed",
+    "stall",
+    "late",
+    "pairing_attempt",
+    "settings_pending",
+    "settings_refused",
+    "preflight",
+    "was_replaced",
+    "terms_used_up",
+)
 #: The fields of an alarm in a report.
 _REPORTED = ("ident", "gateway", "key", "severity", "text", "remedy")
 #: Limit on the alarms in one report.
@@ -98,12 +125,19 @@ def events(rows: Iterable[Mapping[str, Any]], gateway: str) -> list[Notice]:
     :param rows: of the verb ``events``.
     """
     return [
-        Notice("event", f"event_{gateway}_{row['id']}", clean(row["kind"]), gateway,
-             "warning" if row["kind"] == "active" else row["severity"],
-             clean(row["text"]), at=clean(row["at"]), user=clean(row.get("user") or "")).named()
+        Notice(
+            "event",
+            f"event_{gateway}_{row['id']}",
+            clean(row["kind"]),
+            gateway,
+            "warning" if row["kind"] == "active" else row["severity"],
+            clean(row["text"]),
+            at=clean(row["at"]),
+            user=clean(row.get("user") or ""),
+        ).named()
         for row in rows
         if row["kind"] in NOTIFIED or (row["severity"] != "info" and not row["kind"].startswith(COVERED))
-    ]  # fmt: skip
+    ]
 
 
 def not_ready(status: Mapping[str, Any]) -> Alarm | None:
@@ -116,8 +150,12 @@ def not_ready(status: Mapping[str, Any]) -> Alarm | None:
     if status["peer"].get("maintenance"):
         return None
     reasons = joined(status["readiness"]["reasons"])
-    return Alarm("not_ready", "warning", Sentence("A failover would not work now: %(reasons)s", reasons=reasons),
-                 Sentence("See the cluster's status page."))  # fmt: skip
+    return Alarm(
+        "not_ready",
+        "warning",
+        Sentence("A failover would not work now: %(reasons)s", reasons=reasons),
+        Sentence("See the cluster's status page."),
+    )
 
 
 class NotifyManager(Manager):
@@ -128,9 +166,12 @@ class NotifyManager(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, status: Callable[[], Json],
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        status: Callable[[], Json],
         send: Callable[[Target, Message], SenderProcess] = SenderProcess,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._cluster, self._rpc, self._status, self._send = cluster, rpc, status, send
         self._lock = threading.RLock()
         self._memory = StateFile.load(cluster.config.state_dir)
@@ -304,11 +345,13 @@ class NotifyManager(Manager):
         if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_INTERVAL_S:
             self._in_step_at = now
             return True
-        report = with_keys({
-            "events": [notice.as_dict() for notice in events],
-            "alarms": [{key: getattr(alarm, key) for key in _REPORTED} for alarm in alarms],
-            "waiting": {name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
-        })  # fmt: skip
+        report = with_keys(
+            {
+                "events": [notice.as_dict() for notice in events],
+                "alarms": [{key: getattr(alarm, key) for key in _REPORTED} for alarm in alarms],
+                "waiting": {name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
+            }
+        )
         try:
             answer = self._rpc.ask("news", timeout_s=3.0, **report)
             histories = dict(answer["told"])
@@ -334,8 +377,10 @@ class NotifyManager(Manager):
             peer = self._cluster.require_heads().applied.settings.peer_of(other)
             alarms = collect_alarms(report["alarms"], sender, other, peer.name if peer else "")
             events = [Notice.from_dict(notice) for notice in list(report["events"])[:MAX_EVENTS]]
-            waiting = {str(name): [Notice.from_dict(notice) for notice in list(news)[:MAX_EVENTS]]
-                       for name, news in list(dict(report["waiting"]).items())[:MAX_EVENTS]}  # fmt: skip
+            waiting = {
+                str(name): [Notice.from_dict(notice) for notice in list(news)[:MAX_EVENTS]]
+                for name, news in list(dict(report["waiting"]).items())[:MAX_EVENTS]
+            }
         except (KeyError, TypeError, ValueError, AttributeError):
             raise RequestRefused(Sentence("The forwarded notifications cannot be read.")) from None
         with self._lock:
@@ -360,8 +405,10 @@ class NotifyManager(Manager):
         heads = self._cluster.require_heads()
         target = next((candidate for candidate in heads.applied.settings.notify if candidate.name == name), None)
         if target is None:
-            raise RequestRefused(Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
-                                 Sentence("Check the list of targets."))
+            raise RequestRefused(
+                Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
+                Sentence("Check the list of targets."),
+            )
         wall, gateway = wall_time(), self._cluster.config.node_name
         text = Sentence("This is a test. Nothing is wrong.")
         notice = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
@@ -378,8 +425,12 @@ class NotifyManager(Manager):
                     state.next_at = 0.0
                     if whole:
                         state.flaw = ""
-        return {"delivered": whole, "answer": answer, "took_ms": round((boot_time_s() - began) * 1000),
-                "gateway": gateway}  # fmt: skip
+        return {
+            "delivered": whole,
+            "answer": answer,
+            "took_ms": round((boot_time_s() - began) * 1000),
+            "gateway": gateway,
+        }
 
     def status(self) -> list[Json]:
         """Return how the targets are, as seen from this gateway."""
@@ -402,14 +453,19 @@ class NotifyManager(Manager):
         """Return which targets are not reached, or only in part."""
         with self._lock:
             return [
-                Alarm(f"notify_{name}", "warning",
-                      Sentence("Notifications to %(name)s are failing: %(error)s", name=name, error=state.error)
-                      if state.failures >= FAILURES_SHOWN
-                      else Sentence("Alarms may not reach every recipient of %(name)s: %(flaw)s",
-                                    name=name, flaw=state.flaw),
-                      Sentence("Test the target on the Notifications page."))
-                for name, state in self._states().items() if state.failures >= FAILURES_SHOWN or state.flaw
-            ]  # fmt: skip
+                Alarm(
+                    f"notify_{name}",
+                    "warning",
+                    Sentence("Notifications to %(name)s are failing: %(error)s", name=name, error=state.error)
+                    if state.failures >= FAILURES_SHOWN
+                    else Sentence(
+                        "Alarms may not reach every recipient of %(name)s: %(flaw)s", name=name, flaw=state.flaw
+                    ),
+                    Sentence("Test the target on the Notifications page."),
+                )
+                for name, state in self._states().items()
+                if state.failures >= FAILURES_SHOWN or state.flaw
+            ]
 
     def stop(self) -> None:
         """Abort running senders. The next agent sends their messages again."""

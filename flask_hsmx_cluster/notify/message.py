@@ -19,8 +19,13 @@ LONGEST = 600
 MAX_SUBJECT = 150
 #: Programs match these words in syslog and webhooks.
 _SIGNS = {
-    "raised": "ALARM", "reminder": "STILL", "over": "OVER", "passed": "CAME AND WENT", "event": "EVENT", "test": "TEST",
-}  # fmt: skip
+    "raised": "ALARM",
+    "reminder": "STILL",
+    "over": "OVER",
+    "passed": "CAME AND WENT",
+    "event": "EVENT",
+    "test": "TEST",
+}
 _SEVERITY_NAMES = {"info": Sentence("info"), "warning": Sentence("warning"), "critical": Sentence("critical")}
 
 
@@ -144,16 +149,28 @@ class Layout:
         message = self.message
         parts = [self.paragraph(notice) for notice in _by_urgency(message.news)]
         if message.dropped:
-            parts.append([Sentence("Notifications dropped while delivery was failing: %(n)s. See the cluster's events.",
-                                   n=message.dropped)])
-        parts.append([Sentence("Sent by %(gateway)s at %(time)s.", gateway=message.gateway,
-                               time=self.time(message.at))])
+            parts.append(
+                [
+                    Sentence(
+                        "Notifications dropped while delivery was failing: %(n)s. See the cluster's events.",
+                        n=message.dropped,
+                    )
+                ]
+            )
+        parts.append(
+            [Sentence("Sent by %(gateway)s at %(time)s.", gateway=message.gateway, time=self.time(message.at))]
+        )
         return "\n\n".join("\n".join(map(self.say, lines)) for lines in parts) + "\n"
 
     def paragraph(self, notice: Notice) -> list[str]:
         """Return the lines of one notice."""
-        head = Sentence("%(label)s (%(severity)s), %(gateway)s, %(time)s", label=self.labels[notice.kind],
-                        severity=_SEVERITY_NAMES[notice.severity], gateway=notice.gateway, time=self.time(notice.at))
+        head = Sentence(
+            "%(label)s (%(severity)s), %(gateway)s, %(time)s",
+            label=self.labels[notice.kind],
+            severity=_SEVERITY_NAMES[notice.severity],
+            gateway=notice.gateway,
+            time=self.time(notice.at),
+        )
         times = Sentence("It was raised %(n)s times.", n=notice.times) if notice.times > 1 else ""
         lines: list[str] = [head, joined([notice.text, times])]
         if notice.remedy and notice.kind in ("raised", "reminder"):
@@ -176,5 +193,12 @@ def line(notice: Notice) -> str:
 
 def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
     kinds = list(_SIGNS)
-    return sorted(news, key=lambda notice: (
-        notice.kind == "over", -SEVERITIES.index(notice.severity), kinds.index(notice.kind), notice.at))  # fmt: skip
+    return sorted(
+        news,
+        key=lambda notice: (
+            notice.kind == "over",
+            -SEVERITIES.index(notice.severity),
+            kinds.index(notice.kind),
+            notice.at,
+        ),
+    )

@@ -92,9 +92,16 @@ class TargetState:
     # -- listening --------------------------------------------------------------------------------------------
 
     def hear(
-        self, alarms: Mapping[str, Notice], now: float, wall: str, limits: Limits, *,
-        unseen: Collection[str] = (), gone: Collection[str] = (), grace: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        alarms: Mapping[str, Notice],
+        now: float,
+        wall: str,
+        limits: Limits,
+        *,
+        unseen: Collection[str] = (),
+        gone: Collection[str] = (),
+        grace: bool = False,
+    ) -> None:
         """Queue notices for alarms that were raised or cleared.
 
         :param wall: the present wall time, ISO.
@@ -207,10 +214,12 @@ class TargetState:
         """
         by_id = {notice.id: notice for notice in sent}
         self.waiting = [
-            replace(by_id[notice.id], kind="over", at=wall or notice.at, times=1, id="").named() if notice.id in by_id
+            replace(by_id[notice.id], kind="over", at=wall or notice.at, times=1, id="").named()
+            if notice.id in by_id
             else notice
-            for notice in self.waiting if notice != by_id.get(notice.id)
-        ]  # fmt: skip
+            for notice in self.waiting
+            if notice != by_id.get(notice.id)
+        ]
         self.failures, self.error, self.dropped = 0, "", 0
         self.delivered_at, self.next_at, self.waits_since = now, now + BETWEEN_S, now
 
@@ -238,8 +247,9 @@ class TargetState:
         unsent = {notice.ident for notice in self.waiting}
         return [
             {"news": last.notice.as_dict(), "age_s": now - last.at, "open": last.open, "again": last.again}
-            for ident, last in self.histories.items() if ident not in unsent
-        ]  # fmt: skip
+            for ident, last in self.histories.items()
+            if ident not in unsent
+        ]
 
     def adopt(self, history: Iterable[Mapping[str, Any]], now: float) -> None:
         """Replace the history with the peer's.
@@ -260,7 +270,7 @@ class TargetState:
         """
         self.waiting = [
             notice for notice in self.waiting if notice.id not in handed and notice.kind not in ("raised", "reminder")
-        ]  # fmt: skip
+        ]
         self.failures, self.error, self.flaw, self.next_at = 0, "", "", 0.0
 
     # -- on disk ----------------------------------------------------------------------------------------------

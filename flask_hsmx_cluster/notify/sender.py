@@ -43,9 +43,11 @@ class SenderProcess:
                 request.write(json.dumps(asked).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
-                    [*BARE, *worker.command("flask_hsmx_cluster.notify")], stdin=request, stdout=self._output,
+                    [*BARE, *worker.command("flask_hsmx_cluster.notify")],
+                    stdin=request,
+                    stdout=self._output,
                     start_new_session=True,
-                )  # fmt: skip
+                )
         except BaseException:
             self._output.close()
             raise

@@ -103,7 +103,9 @@ def _send_unix(path: str, lines: list[bytes]) -> None:
         try:
             connection.connect(path)
         except (ConnectionRefusedError, PermissionError) as error:
-            raise DeliveryFailed(Sentence("%(path)s accepts no messages: %(why)s.", path=path, why=cause_of(error)),
-                                 Sentence("Check that a syslog daemon is running.")) from None
+            raise DeliveryFailed(
+                Sentence("%(path)s accepts no messages: %(why)s.", path=path, why=cause_of(error)),
+                Sentence("Check that a syslog daemon is running."),
+            ) from None
         for line in lines:
             connection.sendall(line)

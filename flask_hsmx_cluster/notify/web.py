@@ -22,10 +22,11 @@ from ..web.page import Answer, call, demand, show_message
 from . import config, rules
 
 TARGETS = NamedEntries(
-    config.KEY, config.MAX_TARGETS,
+    config.KEY,
+    config.MAX_TARGETS,
     missing=lambda name: _("There is no notification target %(name)s.", name=name),
     taken=lambda name: _("A target named %(name)s already exists.", name=name),
-)  # fmt: skip
+)
 _text = trimmed(config.LONGEST + 1)
 
 
@@ -45,9 +46,10 @@ class TargetForm(EntryForm):
         for field in self:
             field.id = f"{self.kind}-{field.id}"  # the three forms are on one page
         self.least.choices = [
-            ("warning", _("Warning and critical")), ("critical", _("Critical only")),
+            ("warning", _("Warning and critical")),
+            ("critical", _("Critical only")),
             ("info", _("Info, warning and critical")),
-        ]  # fmt: skip
+        ]
 
     def row(self) -> Json:
         return {**normalised(super().row()), "kind": self.kind}
@@ -65,9 +67,10 @@ class MailForm(TargetForm):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.security.choices = [
-            ("starttls", _("STARTTLS, usually port 587")), ("tls", _("Implicit TLS, usually port 465")),
+            ("starttls", _("STARTTLS, usually port 587")),
+            ("tls", _("Implicit TLS, usually port 465")),
             ("none", _("None, usually port 25 (no password)")),
-        ]  # fmt: skip
+        ]
 
 
 class WebhookForm(TargetForm):
@@ -87,8 +90,11 @@ class TargetsPage(EntryPage):
     def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
         status = call("status")
         return {
-            "status": status, "forms": list(forms.values()), "opened": sent.kind if sent else "",
-            "targets": TARGETS.rows(self.settings), "standing": TARGETS.by_name(status),
+            "status": status,
+            "forms": list(forms.values()),
+            "opened": sent.kind if sent else "",
+            "targets": TARGETS.rows(self.settings),
+            "standing": TARGETS.by_name(status),
             "edits": {"in_words": describe_state},
         }
 
@@ -104,9 +110,12 @@ class TargetsPage(EntryPage):
 def register(blueprint: Blueprint) -> None:
     target = "/notifications/target/<name>"
     TargetsPage.register(
-        blueprint, index=("/notifications", "notifications"),
+        blueprint,
+        index=("/notifications", "notifications"),
         add=("/notifications/<any(mail, webhook, syslog):kind>", "add_target"),
-        edit=(target, "edit_target"), change=(target, "change_target"), remove=(f"{target}/remove", "remove_target"),
+        edit=(target, "edit_target"),
+        change=(target, "change_target"),
+        remove=(f"{target}/remove", "remove_target"),
     )
     blueprint.post(f"{target}/test")(test_target)
 
@@ -137,14 +146,24 @@ def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
     if state is None:
         return "…", "", _("Status not known yet.")
     if state["failures"]:
-        return "✕", "bad", ngettext("Delivery failed %(n)s time: %(why)s",
-                                    "Delivery failed %(n)s times in a row: %(why)s", state["failures"],
-                                    why=state["error"])
+        return (
+            "✕",
+            "bad",
+            ngettext(
+                "Delivery failed %(n)s time: %(why)s",
+                "Delivery failed %(n)s times in a row: %(why)s",
+                state["failures"],
+                why=state["error"],
+            ),
+        )
     if state["error"]:
         return "!", "warn", _("Not everything was delivered: %(why)s", why=state["error"])
     if state["waiting"]:
-        return "…", "warn", ngettext("%(n)s notification is queued.", "%(n)s notifications are queued.",
-                                     state["waiting"])
+        return (
+            "…",
+            "warn",
+            ngettext("%(n)s notification is queued.", "%(n)s notifications are queued.", state["waiting"]),
+        )
     if not state["speaks"]:
         return "✓", "ok", _("The other gateway is active and sends the notifications.")
     if state["delivered_s"] is None:
@@ -154,7 +173,15 @@ def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
 
 def describe_test(name: str, answer: Json) -> str:
     if answer["delivered"]:
-        return _("Test from %(gateway)s to %(name)s: delivered. %(answer)s", name=name, gateway=answer["gateway"],
-                 answer=answer["answer"])  # fmt: skip
-    return _("Test from %(gateway)s to %(name)s: not delivered. %(answer)s", name=name, gateway=answer["gateway"],
-             answer=answer["answer"])  # fmt: skip
+        return _(
+            "Test from %(gateway)s to %(name)s: delivered. %(answer)s",
+            name=name,
+            gateway=answer["gateway"],
+            answer=answer["answer"],
+        )
+    return _(
+        "Test from %(gateway)s to %(name)s: not delivered. %(answer)s",
+        name=name,
+        gateway=answer["gateway"],
+        answer=answer["answer"],
+    )

@@ -41,16 +41,24 @@ def send(target: Target, message: Message) -> str:
         finally:
             connection.close()
     except http.client.HTTPException as error:
-        raise DeliveryFailed(Sentence("%(host)s does not answer with valid HTTP: %(error)s",
-                                      host=host, error=excerpt(cause_of(error), secrets)),
-                             Sentence("Check the port.")) from None  # fmt: skip
+        raise DeliveryFailed(
+            Sentence(
+                "%(host)s does not answer with valid HTTP: %(error)s",
+                host=host,
+                error=excerpt(cause_of(error), secrets),
+            ),
+            Sentence("Check the port."),
+        ) from None
     except OSError as error:
         raise failure(error, host, port) from None
     status = f"{answer.status} {excerpt(answer.reason, secrets)}"
     if 300 <= answer.status < 400:
-        raise DeliveryFailed(Sentence("%(host)s answered with a redirect (%(status)s). Redirects are not followed.",
-                                      host=host, status=status),
-                             Sentence("Enter the final address."))  # fmt: skip
+        raise DeliveryFailed(
+            Sentence(
+                "%(host)s answered with a redirect (%(status)s). Redirects are not followed.", host=host, status=status
+            ),
+            Sentence("Enter the final address."),
+        )
     reply = Sentence("%(host)s answered %(reply)s", host=host, reply=f"{status}: {text}" if text else status)
     if not 200 <= answer.status < 300:
         raise DeliveryFailed(reply, Sentence("See the receiver's log."))
@@ -69,12 +77,21 @@ def content(message: Message) -> dict[str, Any]:
         "text": Layout(message).body(),
         "dropped": message.dropped,
         "news": [
-            {"id": notice.id, "state": notice.kind, "key": notice.key, "alarm": notice.ident, "gateway": notice.gateway,
-             "severity": notice.severity, "text": notice.text, "remedy": notice.remedy, "at": notice.at,
-             "times": notice.times}
+            {
+                "id": notice.id,
+                "state": notice.kind,
+                "key": notice.key,
+                "alarm": notice.ident,
+                "gateway": notice.gateway,
+                "severity": notice.severity,
+                "text": notice.text,
+                "remedy": notice.remedy,
+                "at": notice.at,
+                "times": notice.times,
+            }
             for notice in message.news
         ],
-    }  # fmt: skip
+    }
 
 
 def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:

@@ -26,11 +26,15 @@ MSS = 536
 #: Nothing listens on a TCP port, or a firewall rejects the connection. Peers of every version compare this text.
 REFUSED = Sentence("connection refused")
 
-_WHAT_TO_DO = Sentence("Check that the other gateway is on, that its web app is running, and that its firewall allows "
-                       "the web app's TCP port.")
-_IF_STALLED = (Sentence("The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
-                        "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
-                        "between them."))
+_WHAT_TO_DO = Sentence(
+    "Check that the other gateway is on, that its web app is running, and that its firewall allows "
+    "the web app's TCP port."
+)
+_IF_STALLED = Sentence(
+    "The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
+    "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
+    "between them."
+)
 
 
 @dataclass(frozen=True)
@@ -50,9 +54,14 @@ Post = Callable[[Sequence[PeerRoute], int, str, bytes, float, bool], bytes]
 
 
 def post(
-    routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True,
+    routes: Sequence[PeerRoute],
+    port: int,
+    path: str,
+    body: bytes,
+    timeout_s: float,
+    repeatable: bool = True,
     stalled: set[PeerRoute] | None = None,
-) -> bytes:  # fmt: skip
+) -> bytes:
     """Send bytes to the peer over the first route that works and return its answer.
 
     A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
@@ -143,12 +152,18 @@ class _Attempts(ExitStack):
         """Return why there is no answer."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
-        why = joined((Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
-                      for route, error in self._errors.items()), "; ")
+        why = joined(
+            (
+                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
+                for route, error in self._errors.items()
+            ),
+            "; ",
+        )
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
-        return PeerUnavailable(Sentence("The other gateway did not answer (%(why)s).",
-                                        why=why or Sentence("there is no link to it")),
-                               _IF_STALLED if stalled else _WHAT_TO_DO)
+        return PeerUnavailable(
+            Sentence("The other gateway did not answer (%(why)s).", why=why or Sentence("there is no link to it")),
+            _IF_STALLED if stalled else _WHAT_TO_DO,
+        )
 
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
@@ -184,8 +199,10 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
     except ValueError:
         usable = False
     if not usable:
-        raise RequestRefused(Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
-                             Sentence("Enter an address such as 192.0.2.1 or 192.0.2.1:8080."))
+        raise RequestRefused(
+            Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
+            Sentence("Enter an address such as 192.0.2.1 or 192.0.2.1:8080."),
+        )
     return str(address), port
 
 
@@ -225,10 +242,12 @@ def _source(route: PeerRoute) -> tuple[str, int] | None:
 
 def _answer(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
-        raise PeerUnavailable(Sentence("The other gateway's web app answered with HTTP status %(status)s.",
-                                       status=response.status),
-                              Sentence("Check that its agent is running and that its cluster pages are at the same URL "
-                                       "as on this gateway."))
+        raise PeerUnavailable(
+            Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
+            Sentence(
+                "Check that its agent is running and that its cluster pages are at the same URL as on this gateway."
+            ),
+        )
     body = read_body(response, MAX_MESSAGE + 1)
     if len(body) > MAX_MESSAGE:
         raise PeerUnavailable(Sentence("The other gateway's answer is too long."), _WHAT_TO_DO)

@@ -63,9 +63,15 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
     :raises ChecksFailed: they are malformed; the finding names the field.
     """
     if not isinstance(data, dict) or not set(data) <= set(LINK_KINDS):
-        raise ChecksFailed([Finding("malformed", Sentence("The links' interfaces and addresses are invalid."),
-                                    Sentence("Give an interface and an address for each link: sync, backup, "
-                                             "service."))])
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    Sentence("The links' interfaces and addresses are invalid."),
+                    Sentence("Give an interface and an address for each link: sync, backup, service."),
+                )
+            ]
+        )
     ends: dict[LinkKind, LinkEnd] = {}
     for kind in LINK_KINDS:
         end = data.get(kind)
@@ -77,9 +83,14 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
                 raise ValueError("port")
         except (KeyError, TypeError, ValueError):
             raise ChecksFailed(
-                [Finding("address", Sentence("The %(kind)s link's interface or address is invalid.", kind=kind),
-                         Sentence("Enter an interface and an address with prefix length, for example 192.0.2.10/24."),
-                         f"ends.{kind}.address")],
+                [
+                    Finding(
+                        "address",
+                        Sentence("The %(kind)s link's interface or address is invalid.", kind=kind),
+                        Sentence("Enter an interface and an address with prefix length, for example 192.0.2.10/24."),
+                        f"ends.{kind}.address",
+                    )
+                ],
             ) from None
         ends[kind] = LinkEnd(port, address)
     return ends
@@ -146,9 +157,13 @@ class Creator:
         """
         heads = self._cluster.require_heads()
         if self._cluster.has_peer(heads):
-            raise RequestRefused(Sentence("The cluster already has two gateways."),
-                                 Sentence("Let the other gateway leave first. If it has failed permanently, replace it "
-                                          "on the status page or with `flask cluster replace`."))
+            raise RequestRefused(
+                Sentence("The cluster already has two gateways."),
+                Sentence(
+                    "Let the other gateway leave first. If it has failed permanently, replace it "
+                    "on the status page or with `flask cluster replace`."
+                ),
+            )
         code = pairing.new_code()
         state = PairingState(pairing.code_hash(code), boot_time_s() + pairing.LIFETIME_S)
         with self._lock:
@@ -197,10 +212,15 @@ class Creator:
         return self._offerer
 
     def _on_wrong_code(self) -> None:
-        self._cluster.store.record("pairing_attempt", "warning",
-                                   Sentence("A wrong pairing code was sent to this gateway."),
-                                   [Sentence("the correct code is still valid"),
-                                    Sentence("further wrong codes are not recorded until a new code is shown")])
+        self._cluster.store.record(
+            "pairing_attempt",
+            "warning",
+            Sentence("A wrong pairing code was sent to this gateway."),
+            [
+                Sentence("the correct code is still valid"),
+                Sentence("further wrong codes are not recorded until a new code is shown"),
+            ],
+        )
 
     def _handle(self, joiner: str, payload: bytes) -> bytes:
         """Answer a request of a joiner that knows the code; never raises."""
@@ -378,8 +398,10 @@ class Creator:
 
     def _guest_of(self, joiner: str) -> _Guest:
         if self._guest is None or self._guest.facts.node_id != joiner:
-            raise RequestRefused(Sentence("Another gateway has started to join in the meantime."),
-                                 Sentence("Join again from the gateway that you want in the cluster."))
+            raise RequestRefused(
+                Sentence("Another gateway has started to join in the meantime."),
+                Sentence("Join again from the gateway that you want in the cluster."),
+            )
         return self._guest
 
     def _settings_with(self, guest: _Guest) -> Settings:

@@ -60,8 +60,10 @@ class _Conversation:
         try:
             return result_from_dict(read_json(answer))
         except ValueError:
-            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
-                                Sentence("Check that both gateways run current firmware.")) from None
+            raise PairingFailed(
+                Sentence("The other gateway's answer is invalid."),
+                Sentence("Check that both gateways run current firmware."),
+            ) from None
 
     def _send(self, data: bytes, tries: int) -> bytes:
         for left in reversed(range(tries)):
@@ -103,8 +105,10 @@ class Joining:
                 settings = with_joiner(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
                 member = reply["member"] is True
             except (KeyError, ValueError):
-                raise PairingFailed(Sentence("The other gateway's answer is invalid."),
-                                    Sentence("Check that both gateways run current firmware.")) from None
+                raise PairingFailed(
+                    Sentence("The other gateway's answer is invalid."),
+                    Sentence("Check that both gateways run current firmware."),
+                ) from None
             report = self._preflight(channel, own, creator, settings, member)
             if report.blocking:
                 with suppress(ClusterError):
@@ -157,8 +161,14 @@ class Joining:
             *checks.check_heartbeat_port(addresses, own.heartbeat_port),
         ]
         if "sync" not in ends:
-            findings.append(Finding("sync_missing", Sentence("There is no sync link."),
-                                    Sentence("Choose this gateway's interface for the sync link."), "ends.sync.port"))
+            findings.append(
+                Finding(
+                    "sync_missing",
+                    Sentence("There is no sync link."),
+                    Sentence("Choose this gateway's interface for the sync link."),
+                    "ends.sync.port",
+                )
+            )
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
 
@@ -211,8 +221,10 @@ class Joining:
                     own.name, self._data.layouts(names), creator.name, theirs
                 )
         except (KeyError, ValueError):
-            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
-                                Sentence("Check that both gateways run current firmware.")) from None
+            raise PairingFailed(
+                Sentence("The other gateway's answer is invalid."),
+                Sentence("Check that both gateways run current firmware."),
+            ) from None
         yield from replication_preflight.check_port(
             routes_between(settings, own.node_id, creator.node_id), there.port, creator.name
         )
@@ -229,8 +241,10 @@ class Joining:
             heard = window.result()
         peer_heard = channel.ask("echo_result").get("heard", [])
         if not isinstance(peer_heard, list):
-            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
-                                Sentence("Check that both gateways run current firmware."))
+            raise PairingFailed(
+                Sentence("The other gateway's answer is invalid."),
+                Sentence("Check that both gateways run current firmware."),
+            )
         return heard, [str(kind) for kind in peer_heard]
 
     def _agree(self, channel: _Conversation, settings: Settings, host: str, port: int) -> None:
@@ -247,8 +261,9 @@ class Joining:
         if facts is None or revision.settings != settings:
             with suppress(ClusterError):
                 channel.ask("abort", tries=1)
-            raise PairingFailed(Sentence("The other gateway's settings changed in the meantime."),
-                                Sentence("Join again."))
+            raise PairingFailed(
+                Sentence("The other gateway's settings changed in the meantime."), Sentence("Join again.")
+            )
         digest = revision.digest
         self._cluster.store.begin_joining(revision, keys, retired, facts, host, port)
         try:
@@ -273,10 +288,13 @@ class Joining:
         try:
             answer = self._rpc.ask("joined", timeout_s=4.0, target=target, digest=revision.digest)
         except PeerUnavailable as error:
-            raise PeerUnavailable(Sentence("Both gateways agreed, but the other gateway's final confirmation is "
-                                           "missing: %(why)s", why=error.message),
-                                  Sentence("This gateway keeps asking and joins automatically. You can also join "
-                                           "again.")) from None
+            raise PeerUnavailable(
+                Sentence(
+                    "Both gateways agreed, but the other gateway's final confirmation is missing: %(why)s",
+                    why=error.message,
+                ),
+                Sentence("This gateway keeps asking and joins automatically. You can also join again."),
+            ) from None
         if answer.get("member") is not True:
             cluster.store.forget_cluster()
             return "given up: the other gateway has not applied the join"
@@ -298,10 +316,13 @@ class Joining:
                 raise
             cluster.store.finish_joining(heads)
         peer = cluster.store.peer()
-        cluster.store.record("joined", "info",
-                             Sentence("This gateway has joined %(name)s.", name=peer.name)
-                             if peer
-                             else Sentence("This gateway has joined a cluster."))
+        cluster.store.record(
+            "joined",
+            "info",
+            Sentence("This gateway has joined %(name)s.", name=peer.name)
+            if peer
+            else Sentence("This gateway has joined a cluster."),
+        )
 
 
 def _key(data: Any) -> Key:

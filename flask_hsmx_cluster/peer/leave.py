@@ -28,9 +28,7 @@ class Leaving:
     :param hand_over: hands the role over to the peer, or raises.
     """
 
-    def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, creator: Creator, hand_over: Callable[[], object]
-    ) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, creator: Creator, hand_over: Callable[[], object]) -> None:
         self._cluster = cluster
         self._rpc = rpc
         self._creator = creator
@@ -55,19 +53,27 @@ class Leaving:
                 with cluster.state_lock:
                     cluster.dissolve()
             except ClusterError as error:
-                raise RequestRefused(Sentence("This gateway could not leave: %(why)s", why=error.message),
-                                     error.remedy) from None
+                raise RequestRefused(
+                    Sentence("This gateway could not leave: %(why)s", why=error.message), error.remedy
+                ) from None
             informed = other is not None and self._tell(other)
-            cluster.store.record("left", "info", Sentence("This gateway has left the cluster."),
-                                 [] if informed else [Sentence("the other gateway was not notified")])
+            cluster.store.record(
+                "left",
+                "info",
+                Sentence("This gateway has left the cluster."),
+                [] if informed else [Sentence("the other gateway was not notified")],
+            )
             return {"left": True, "peer_informed": informed}
 
     def _give_up_joining(self, force: bool) -> dict[str, Any]:
         if not force:
-            raise RequestRefused(Sentence("This gateway has not joined yet. It is waiting for the other gateway's "
-                                          "final confirmation."),
-                                 Sentence("It keeps asking automatically. If the other gateway has failed permanently, "
-                                          "run `flask cluster leave --force`."))
+            raise RequestRefused(
+                Sentence("This gateway has not joined yet. It is waiting for the other gateway's final confirmation."),
+                Sentence(
+                    "It keeps asking automatically. If the other gateway has failed permanently, "
+                    "run `flask cluster leave --force`."
+                ),
+            )
         self._cluster.store.forget_cluster()
         self._cluster.store.record("left", "info", Sentence("Joining the cluster was cancelled."))
         return {"left": True, "peer_informed": False}
@@ -82,19 +88,26 @@ class Leaving:
         except ClusterError as error:
             if force:
                 return None
-            raise PeerUnavailable(Sentence("The other gateway cannot be notified that this gateway is leaving: %(why)s",
-                                           why=error.message),
-                                  Sentence("Try again when it is reachable. If it has failed permanently, replace it "
-                                           "on the status page or with `flask cluster replace`. If you force this "
-                                           "gateway to leave while the other gateway is off, no gateway serves "
-                                           "guests.")) from None
+            raise PeerUnavailable(
+                Sentence(
+                    "The other gateway cannot be notified that this gateway is leaving: %(why)s", why=error.message
+                ),
+                Sentence(
+                    "Try again when it is reachable. If it has failed permanently, replace it "
+                    "on the status page or with `flask cluster replace`. If you force this "
+                    "gateway to leave while the other gateway is off, no gateway serves "
+                    "guests."
+                ),
+            ) from None
         if self._cluster.role() == "active":
             try:
                 self._hand_over()
             except RequestRefused as error:
                 if not force:
-                    raise RequestRefused(Sentence("The other gateway cannot take over: %(why)s", why=error.message),
-                                         Sentence("Fix the problem, or force this gateway to leave.")) from None
+                    raise RequestRefused(
+                        Sentence("The other gateway cannot take over: %(why)s", why=error.message),
+                        Sentence("Fix the problem, or force this gateway to leave."),
+                    ) from None
         return other
 
     def _tell(self, other: Recipient) -> bool:
@@ -120,17 +133,23 @@ class Leaving:
         with cluster.change():
             peer = cluster.require_heads().applied.settings.peer_of(cluster.node_id)
             if peer is None:
-                raise RequestRefused(Sentence("There is no other gateway in the cluster."),
-                                     Sentence("Show a pairing code instead."))
+                raise RequestRefused(
+                    Sentence("There is no other gateway in the cluster."), Sentence("Show a pairing code instead.")
+                )
             if sign := self._sign_of_life():
-                raise RequestRefused(Sentence("%(name)s is still running: %(sign)s.", name=peer.name, sign=sign),
-                                     Sentence("Switch it off first, or let it leave the cluster."))
+                raise RequestRefused(
+                    Sentence("%(name)s is still running: %(sign)s.", name=peer.name, sign=sign),
+                    Sentence("Switch it off first, or let it leave the cluster."),
+                )
             self._go_on_alone(peer.node_id)
-            cluster.store.record("replaced", "warning",
-                                 Sentence("%(name)s was removed from the cluster so that another gateway can replace "
-                                          "it.", name=peer.name),
-                                 [Sentence("the cluster has a new key, so the removed gateway cannot rejoin "
-                                           "automatically")])
+            cluster.store.record(
+                "replaced",
+                "warning",
+                Sentence(
+                    "%(name)s was removed from the cluster so that another gateway can replace it.", name=peer.name
+                ),
+                [Sentence("the cluster has a new key, so the removed gateway cannot rejoin automatically")],
+            )
             return {**self._creator.new_code(), "replaced": peer.name}
 
     def _sign_of_life(self) -> str:
@@ -139,8 +158,11 @@ class Leaving:
         snapshot = cluster.heartbeat.snapshot()
         heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
         if heard or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
-            return Sentence("its heartbeats arrive on %(heard)s",
-                            heard=heard[0]) if heard else Sentence("its heartbeats arrive")
+            return (
+                Sentence("its heartbeats arrive on %(heard)s", heard=heard[0])
+                if heard
+                else Sentence("its heartbeats arrive")
+            )
         for vip in cluster.require_heads().applied.settings.virtual_ips:
             address = str(vip.address.ip)
             if cluster.heartbeat.probe_address(vip.port, address, PROBE_S):

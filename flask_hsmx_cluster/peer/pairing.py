@@ -64,17 +64,30 @@ _ANSWER_BODY = struct.Struct("!I32s")
 _MALFORMED, _CLOSED, _WRONG_CODE, _USED, _BUSY = 1, 2, 3, 4, 5
 # A restart of the peer's agent ends the exchange: later messages are refused as malformed or as a wrong code.
 _REFUSALS = {
-    _MALFORMED: (Sentence("The other gateway did not understand the pairing message."),
-                 Sentence("Its agent may have just restarted: try again with the same code. If that fails, check that "
-                          "both gateways run current firmware.")),
-    _CLOSED: (Sentence("The other gateway has no valid pairing code. None was shown, or the code has expired."),
-              Sentence("Show a new code on the other gateway (on its page or with `flask cluster pairing-code`) and "
-                       "enter it here.")),
-    _WRONG_CODE: (Sentence("The other gateway does not accept the pairing code."),
-                  Sentence("Check the code: the other gateway may have shown a newer one. If the code is correct, its "
-                           "agent may have just restarted. Try again with the same code.")),
-    _USED: (Sentence("The pairing code has already been used by another gateway."),
-            Sentence("If that was not you, show a new code on the other gateway.")),
+    _MALFORMED: (
+        Sentence("The other gateway did not understand the pairing message."),
+        Sentence(
+            "Its agent may have just restarted: try again with the same code. If that fails, check that "
+            "both gateways run current firmware."
+        ),
+    ),
+    _CLOSED: (
+        Sentence("The other gateway has no valid pairing code. None was shown, or the code has expired."),
+        Sentence(
+            "Show a new code on the other gateway (on its page or with `flask cluster pairing-code`) and enter it here."
+        ),
+    ),
+    _WRONG_CODE: (
+        Sentence("The other gateway does not accept the pairing code."),
+        Sentence(
+            "Check the code: the other gateway may have shown a newer one. If the code is correct, its "
+            "agent may have just restarted. Try again with the same code."
+        ),
+    ),
+    _USED: (
+        Sentence("The pairing code has already been used by another gateway."),
+        Sentence("If that was not you, show a new code on the other gateway."),
+    ),
     _BUSY: (Sentence("The other gateway is busy with another pairing."), Sentence("Wait a minute and try again.")),
 }
 
@@ -96,17 +109,24 @@ def code_hash(code: str) -> bytes:
     """
     plain = "".join(code.upper().split()).replace("-", "").translate(_READ_AS)
     if len(plain) != _CODE_CHARACTERS + 1:
-        raise PairingFailed(Sentence("A pairing code has %(code_characters)s characters, but you entered %(count)s.",
-                                     code_characters=_CODE_CHARACTERS + 1, count=len(plain)),
-                            Sentence("Enter the code again."))
+        raise PairingFailed(
+            Sentence(
+                "A pairing code has %(code_characters)s characters, but you entered %(count)s.",
+                code_characters=_CODE_CHARACTERS + 1,
+                count=len(plain),
+            ),
+            Sentence("Enter the code again."),
+        )
     if wrong := sorted(set(plain) - set(_ALPHABET)):
         shown = wrong[0] if wrong[0].isprintable() else "?"
-        raise PairingFailed(Sentence("A pairing code cannot contain %(shown)s.", shown=repr(shown)),
-                            Sentence("Enter the code again."))
+        raise PairingFailed(
+            Sentence("A pairing code cannot contain %(shown)s.", shown=repr(shown)), Sentence("Enter the code again.")
+        )
     values = [_ALPHABET.index(character) for character in plain]
     if _check(values[:-1]) != values[-1]:
-        raise PairingFailed(Sentence("The pairing code has a typing error."),
-                            Sentence("Compare it character by character."))
+        raise PairingFailed(
+            Sentence("The pairing code has a typing error."), Sentence("Compare it character by character.")
+        )
     return hashlib.sha256(b"hsmx-cluster pairing code\0" + plain.encode()).digest()
 
 
@@ -352,9 +372,10 @@ class Joiner:
             raise _failed(_MALFORMED)
         peer, public = _HELLO_BODY.unpack(body)
         if peer == self._id:
-            raise SameIdentity(Sentence("The address is this gateway's own, or the other gateway is a clone of this "
-                                        "gateway."),
-                               Sentence("Enter the other gateway's address."))
+            raise SameIdentity(
+                Sentence("The address is this gateway's own, or the other gateway is a clone of this gateway."),
+                Sentence("Enter the other gateway's address."),
+            )
         try:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
         except ValueError:
@@ -382,9 +403,10 @@ class Joiner:
         try:
             return channel.open_answer(confirmation, body[_ANSWER_BODY.size :])
         except (_NotConfirmed, InvalidTag):
-            raise PairingFailed(Sentence("The answer did not come from the gateway that showed the code."),
-                                Sentence("Another gateway may be using this address. Check the address and the "
-                                         "cable.")) from None
+            raise PairingFailed(
+                Sentence("The answer did not come from the gateway that showed the code."),
+                Sentence("Another gateway may be using this address. Check the address and the cable."),
+            ) from None
 
     def _established(self) -> _Channel:
         if self._channel is None:
@@ -397,8 +419,10 @@ def _expect(kind: int, data: bytes) -> bytes:
     if found == _REFUSED and len(body) == 1:
         raise _failed(body[0])
     if found != kind:
-        raise PairingFailed(Sentence("The machine at this address is not a gateway that can be paired."),
-                            Sentence("Check the address and the TCP port of its web app."))
+        raise PairingFailed(
+            Sentence("The machine at this address is not a gateway that can be paired."),
+            Sentence("Check the address and the TCP port of its web app."),
+        )
     return body
 
 

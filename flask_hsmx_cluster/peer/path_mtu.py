@@ -183,14 +183,21 @@ class PathMtu(Manager):
     def alarms(self) -> list[Alarm]:
         """Return an alarm for each path that drops large packets."""
         with self._lock:
-            return [Alarm(f"mtu_{name}", "warning",
-                          Sentence("Large packets are lost over %(name)s. %(losses)s", losses=joined(losses),
-                                   name=name),
-                          Sentence("Give interface %(port)s the same MTU on both gateways, and allow that size on "
-                                   "every switch between them. Or lower the MTU on both gateways to the size that "
-                                   "arrives.", port=probe.port))
-                    for name,
-                    probe in self._probes.items() if (losses := list(self._losses(name)))]
+            return [
+                Alarm(
+                    f"mtu_{name}",
+                    "warning",
+                    Sentence("Large packets are lost over %(name)s. %(losses)s", losses=joined(losses), name=name),
+                    Sentence(
+                        "Give interface %(port)s the same MTU on both gateways, and allow that size on "
+                        "every switch between them. Or lower the MTU on both gateways to the size that "
+                        "arrives.",
+                        port=probe.port,
+                    ),
+                )
+                for name, probe in self._probes.items()
+                if (losses := list(self._losses(name)))
+            ]
 
     def findings(self) -> list[Finding]:
         """Measure now, and return the alarms as warnings of a preflight."""
@@ -202,9 +209,16 @@ class PathMtu(Manager):
         own, peer = self._cluster.config.node_name, self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
             if (reading := readings.get(name)) and reading.black_hole:
-                yield (Sentence("From %(sender)s to %(receiver)s, packets of %(arrived)s bytes arrive, but packets of "
-                                "%(sent)s bytes do not.", sender=sender, receiver=receiver, arrived=reading.arrived,
-                                sent=reading.sent))
+                yield (
+                    Sentence(
+                        "From %(sender)s to %(receiver)s, packets of %(arrived)s bytes arrive, but packets of "
+                        "%(sent)s bytes do not.",
+                        sender=sender,
+                        receiver=receiver,
+                        arrived=reading.arrived,
+                        sent=reading.sent,
+                    )
+                )
 
     # -- measuring --------------------------------------------------------------------------------------------
 
@@ -253,8 +267,10 @@ class PathMtu(Manager):
                 sent = {name: read(_Size, reply["sent"][name]) for name in tokens if name in reply["sent"]}
                 self._note(self._outbound, _readings(reply["found"]))
             except (AttributeError, KeyError, TypeError, ValueError):
-                raise PeerUnavailable(Sentence("The other gateway's answer is invalid."),
-                                      Sentence("Check that both gateways run current firmware.")) from None
+                raise PeerUnavailable(
+                    Sentence("The other gateway's answer is invalid."),
+                    Sentence("Check that both gateways run current firmware."),
+                ) from None
             deadline = time.monotonic() + LATE_S
             return {
                 name: MtuReading(mtu, arrived)
@@ -267,8 +283,10 @@ class PathMtu(Manager):
             tokens = {name: bytes.fromhex(token)[:_TOKEN] for name, token in arguments["tokens"].items()}
             found = _readings(arguments["found"])
         except (AttributeError, KeyError, TypeError, ValueError):
-            raise RequestRefused(Sentence("The request for MTU probes is invalid."),
-                                 Sentence("Check that both gateways run current firmware.")) from None
+            raise RequestRefused(
+                Sentence("The request for MTU probes is invalid."),
+                Sentence("Check that both gateways run current firmware."),
+            ) from None
         sent = {}
         for name, probe in self._living_paths().items():
             if name in tokens:

@@ -299,8 +299,10 @@ class PeerRPC:
         node_id = cluster.node_id
         peer = settings.peer_of(node_id)
         if peer is None:
-            raise RequestRefused(Sentence("There is no other gateway in the cluster."),
-                                 Sentence("Join the second gateway with a pairing code."))
+            raise RequestRefused(
+                Sentence("There is no other gateway in the cluster."),
+                Sentence("Join the second gateway with a pairing code."),
+            )
         facts = cluster.store.peer()
         http_port = facts.http_port if facts and facts.node_id == peer.node_id else cluster.config.http_port
         seen = cluster.heartbeat.snapshot()
@@ -339,8 +341,10 @@ class PeerRPC:
             self._note(target.node_id, data)
             return result_from_dict(data)
         except (ValueError, AttributeError):
-            raise PeerUnavailable(Sentence("The other gateway's answer cannot be read."),
-                                  Sentence("Check that both gateways run the same version.")) from None
+            raise PeerUnavailable(
+                Sentence("The other gateway's answer cannot be read."),
+                Sentence("Check that both gateways run the same version."),
+            ) from None
 
     def announce(self, action: str) -> None:
         """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
@@ -361,12 +365,15 @@ class PeerRPC:
             except SealRefused as refused:
                 self._count(refused.refusal)
                 raise PeerUnavailable(
-                    Sentence("The answer did not come from the other gateway (%(refusal)s).",
-                             refusal=refused.refusal.value),
+                    Sentence(
+                        "The answer did not come from the other gateway (%(refusal)s).", refusal=refused.refusal.value
+                    ),
                     Sentence("Check whether another machine has its address."),
                 ) from None
-        raise PeerUnavailable(Sentence("The other gateway's agent keeps restarting."),
-                              Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"))
+        raise PeerUnavailable(
+            Sentence("The other gateway's agent keeps restarting."),
+            Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
+        )
 
     # -- answering --------------------------------------------------------------------------------------------
 
@@ -419,8 +426,9 @@ class PeerRPC:
             if not self._is_member(request.sender):
                 if not strangers:
                     self._count(SealProblem.STRANGER)
-                    raise RequestRefused(Sentence("The requesting gateway is not in this cluster."),
-                                         Sentence("Join the cluster again."))
+                    raise RequestRefused(
+                        Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
+                    )
             elif not strangers and not self._cluster.is_peer_address(address):
                 self._count(SealProblem.STRANGER)
                 raise RequestRefused(
@@ -435,9 +443,12 @@ class PeerRPC:
             return _refused(error)
         except Exception:
             log.exception("Request %s of the other gateway failed", verb)
-            return _refused(RequestRefused(Sentence("The other gateway failed to carry out the request."),
-                                           Sentence("Check the log on the other gateway: journalctl -u "
-                                                    "hsmx-cluster-agent")))
+            return _refused(
+                RequestRefused(
+                    Sentence("The other gateway failed to carry out the request."),
+                    Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
+                )
+            )
 
     def _on_expect(self, _sender: str, arguments: Json) -> Json:
         self._cluster.store.attribution.expect(str(arguments.get("action")))

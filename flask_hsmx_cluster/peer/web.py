@@ -92,8 +92,9 @@ def pairing_code() -> Answer:
 
 def _pairing_page(answer: dict[str, Any]) -> Answer:
     """Show a pairing code. It is in this answer only: in no cookie, address or log."""
-    response = make_response(page(
-        "pairing", code=answer["code"], expires_in_s=int(answer["expires_in_s"]), address=_own_address()))
+    response = make_response(
+        page("pairing", code=answer["code"], expires_in_s=int(answer["expires_in_s"]), address=_own_address())
+    )
     response.headers["Cache-Control"] = "no-store"
     return response
 

@@ -35,8 +35,9 @@ def _options(function: Function) -> Function:
         ("--port", str, "Interface; it has the same name on both gateways."),
     ):
         function = click.option(*names.split(), type=kind, help=text)(function)
-    function = click.option("--default-route/--no-default-route", default=None,
-                            help="Use it as the default route.")(function)
+    function = click.option("--default-route/--no-default-route", default=None, help="Use it as the default route.")(
+        function
+    )
     function = click.option("--on/--off", "enabled", default=None, help="Enable or disable the connection.")(function)
     return click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")(function)
 

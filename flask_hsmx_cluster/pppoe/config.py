@@ -79,10 +79,13 @@ def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> Json
     if not isinstance(rows, list):
         return dict(settings)
     stored = {(entry.name, entry.port, entry.user): entry.password for entry in present}
-    return {**settings, KEY: [
-        {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
-        for row in rows
-    ]}
+    return {
+        **settings,
+        KEY: [
+            {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
+            for row in rows
+        ],
+    }
 
 
 def _identity(row: Mapping[str, Any]) -> tuple[str, str, str]:

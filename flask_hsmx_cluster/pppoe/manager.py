@@ -78,26 +78,37 @@ class PPPoEManager(Manager):
 
     def _here(self, name: str, connect: bool) -> dict[str, Any]:
         if self._cluster.role() != "active":
-            raise RequestRefused(Sentence("Connections are dialled on the active gateway only."),
-                                 Sentence("Do this on the active gateway."))
+            raise RequestRefused(
+                Sentence("Connections are dialled on the active gateway only."),
+                Sentence("Do this on the active gateway."),
+            )
         self._services.command("pppoe", name=name, connect=connect)
-        text = (Sentence("An operator connected PPPoE connection %(name)s.", name=name) if connect
-                else Sentence("An operator disconnected PPPoE connection %(name)s.", name=name))
+        text = (
+            Sentence("An operator connected PPPoE connection %(name)s.", name=name)
+            if connect
+            else Sentence("An operator disconnected PPPoE connection %(name)s.", name=name)
+        )
         self._cluster.store.record("pppoe_command", "info", text)
         return {"name": name, "connect": connect}
 
     def _note(self, row: dict[str, Any]) -> None:
         before, now = self._states.get(row["name"], "down"), row["state"]
         if now == "up" and before != "up":
-            text = Sentence("PPPoE connection %(name)s is up with %(address)s on %(interface)s.",
-                            name=row["name"], address=row["address"], interface=row["interface"])
+            text = Sentence(
+                "PPPoE connection %(name)s is up with %(address)s on %(interface)s.",
+                name=row["name"],
+                address=row["address"],
+                interface=row["interface"],
+            )
             self._cluster.store.record("pppoe_up", "info", text)
         elif before == "up" and now != "up":
             why = row["fault"] or Sentence("Status: %(text)s", text=row["text"])
             severity = "warning" if row["fault"] else "info"
-            self._cluster.store.record("pppoe_down", severity,
-                                       Sentence("PPPoE connection %(name)s has ended. %(why)s",
-                                                name=row["name"], why=why))
+            self._cluster.store.record(
+                "pppoe_down",
+                severity,
+                Sentence("PPPoE connection %(name)s has ended. %(why)s", name=row["name"], why=why),
+            )
 
     def _share(self, sessions: list[dict[str, Any]]) -> None:
         if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_heads()):
@@ -125,7 +136,9 @@ def _is_session(row: Any) -> bool:
     return (
         isinstance(row, dict)
         and set(row) == set(_SESSION_KEYS)
-        and isinstance(row["name"], str) and len(row["name"]) <= 32
-        and type(row["session"]) is int and 0 < row["session"] < 0xFFFF
+        and isinstance(row["name"], str)
+        and len(row["name"]) <= 32
+        and type(row["session"]) is int
+        and 0 < row["session"] < 0xFFFF
         and all(isinstance(row[key], str) and _MAC.fullmatch(row[key]) for key in ("concentrator_mac", "mac"))
-    )  # fmt: skip
+    )

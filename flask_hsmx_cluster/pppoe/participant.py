@@ -103,8 +103,9 @@ class Dialler:
                     self.pppd.kill()
                 return max(self._end_by, now + 0.05)
             if not self.up and now - self.since > MAX_DIAL_S:
-                self.pppd.log.fault = Sentence("The connection was not established within %(seconds)s s.",
-                                                seconds=f"{MAX_DIAL_S:.0f}")
+                self.pppd.log.fault = Sentence(
+                    "The connection was not established within %(seconds)s s.", seconds=f"{MAX_DIAL_S:.0f}"
+                )
                 self.release(now)
             return now + 60 if self.up else self.since + MAX_DIAL_S + 0.01
         progress = self.pppd.log
@@ -218,14 +219,18 @@ class PPPoE:
         with self._changed:
             line = self._lines.get(name)
             if line is None:
-                raise RequestRefused(Sentence("There is no such PPPoE connection."),
-                                     Sentence("Check the list of connections."))
+                raise RequestRefused(
+                    Sentence("There is no such PPPoE connection."), Sentence("Check the list of connections.")
+                )
             if not self._serving:
-                raise RequestRefused(Sentence("Connections are dialled on the active gateway only."),
-                                     Sentence("Do this on the active gateway."))
+                raise RequestRefused(
+                    Sentence("Connections are dialled on the active gateway only."),
+                    Sentence("Do this on the active gateway."),
+                )
             if not line.connection.enabled:
-                raise RequestRefused(Sentence("%(name)s is disabled in the settings.", name=name),
-                                     Sentence("Enable it first."))
+                raise RequestRefused(
+                    Sentence("%(name)s is disabled in the settings.", name=name), Sentence("Enable it first.")
+                )
             line.held = not connect
             line.due_at, line.attempts = 0.0, 0
             self._wake()
@@ -345,11 +350,17 @@ class PPPoE:
     def _alarms(self, line: Dialler, now: float) -> Iterator[Alarm]:
         if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > TIMEOUT_S):
             return
-        yield Alarm(f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
-                    joined([Sentence("PPPoE connection %(name)s is down.", name=line.connection.name), line.fault]),
-                    Sentence("Correct the user name and password.") if line.refused
-                    else Sentence("Check the line on %(port)s and the modem. The gateway redials automatically.",
-                                  port=line.connection.port))
+        yield Alarm(
+            f"pppoe_{line.connection.name}",
+            "critical" if line.connection.default_route else "warning",
+            joined([Sentence("PPPoE connection %(name)s is down.", name=line.connection.name), line.fault]),
+            Sentence("Correct the user name and password.")
+            if line.refused
+            else Sentence(
+                "Check the line on %(port)s and the modem. The gateway redials automatically.",
+                port=line.connection.port,
+            ),
+        )
 
     def _state(self, line: Dialler, now: float) -> tuple[str, str]:
         if line.pppd is not None:
@@ -367,10 +378,13 @@ class PPPoE:
         if line.held:
             return "held", Sentence("Disconnected by an operator until it is connected again or a failover occurs")
         if now < self._from:
-            return "waiting", Sentence("Waiting %(seconds)s s for the other gateway's session to end",
-                                       seconds=f"{self._from - now:.1f}")
+            return "waiting", Sentence(
+                "Waiting %(seconds)s s for the other gateway's session to end", seconds=f"{self._from - now:.1f}"
+            )
         if line.fault:
-            return "error", Sentence("%(fault)s The next attempt is in %(seconds)s s.", fault=line.fault,
-                                     seconds=f"{max(0.0, line.due_at - now):.0f}")
+            return "error", Sentence(
+                "%(fault)s The next attempt is in %(seconds)s s.",
+                fault=line.fault,
+                seconds=f"{max(0.0, line.due_at - now):.0f}",
+            )
         return "dialling", Sentence("About to dial")
-

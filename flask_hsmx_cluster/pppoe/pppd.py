@@ -58,14 +58,28 @@ def options(connection: Connection, privileged: bool) -> str:
     size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
     lines = list(PRIVILEGED) if privileged else []
     lines += [
-        f"pppoe-padi-timeout {DISCOVERY_S}", f"pppoe-padi-attempts {DISCOVERIES}",  # behind the port it ignores them
+        f"pppoe-padi-timeout {DISCOVERY_S}",
+        f"pppoe-padi-attempts {DISCOVERIES}",  # behind the port it ignores them
         f"nic-{connection.port}",
-        "nodetach", "maxfail 1", "hide-password", "noipdefault", "noproxyarp",
-        "noaccomp", "nopcomp", "noccp", "novj", "noipv6",
-        f"mtu {size}", f"mru {size}",
-        f"lcp-echo-interval {ECHO_INTERVAL_S}", f"lcp-echo-failure {ECHOES_LOST}",
-        f"lcp-restart {ASK_AGAIN_S}", f"lcp-max-configure {ASKED}", "lcp-max-terminate 1",
-        f"ipcp-restart {ASK_AGAIN_S}", f"ipcp-max-configure {ASKED}",
+        "nodetach",
+        "maxfail 1",
+        "hide-password",
+        "noipdefault",
+        "noproxyarp",
+        "noaccomp",
+        "nopcomp",
+        "noccp",
+        "novj",
+        "noipv6",
+        f"mtu {size}",
+        f"mru {size}",
+        f"lcp-echo-interval {ECHO_INTERVAL_S}",
+        f"lcp-echo-failure {ECHOES_LOST}",
+        f"lcp-restart {ASK_AGAIN_S}",
+        f"lcp-max-configure {ASKED}",
+        "lcp-max-terminate 1",
+        f"ipcp-restart {ASK_AGAIN_S}",
+        f"ipcp-max-configure {ASKED}",
         f"ipparam {quoted(connection.name)}",
         f"user {quoted(connection.user)}",
         f"password {quoted(connection.password)}",
@@ -159,8 +173,9 @@ _LINES = tuple(
 )
 _EXITS = {
     1: Sentence("pppd exited with an error."),
-    2: Sentence("pppd rejected its options. It may be too old, or %(path)s may be missing.",
-                path=f"/etc/ppp/peers/{PEER_FILE}"),
+    2: Sentence(
+        "pppd rejected its options. It may be too old, or %(path)s may be missing.", path=f"/etc/ppp/peers/{PEER_FILE}"
+    ),
     3: Sentence("pppd cannot run: it is not setuid root."),
     4: Sentence("This gateway's kernel has no PPP support."),
     0: Sentence("The provider has ended the session."),
@@ -207,13 +222,19 @@ class Pppd:
             with os.fdopen(handle, "w", encoding="utf-8") as file:
                 file.write(options(self.connection, privileged))
             self._process = subprocess.Popen(
-                argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                env={"PATH": os.environ.get("PATH", os.defpath), "LANG": "C"}, start_new_session=True,
+                argv,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                env={"PATH": os.environ.get("PATH", os.defpath), "LANG": "C"},
+                start_new_session=True,
             )
         except OSError as error:
             self._forget_file()
-            raise ConfigError(Sentence("pppd cannot be started: %(why)s.", why=cause_of(error)),
-                              Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD.")) from None
+            raise ConfigError(
+                Sentence("pppd cannot be started: %(why)s.", why=cause_of(error)),
+                Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
+            ) from None
         os.set_blocking(self.fileno(), False)
 
     def fileno(self) -> int:

@@ -19,10 +19,11 @@ from ..web.page import Answer, call, demand, ports, show_message
 from . import config
 
 CONNECTIONS = NamedEntries(
-    config.KEY, config.MAX_CONNECTIONS,
+    config.KEY,
+    config.MAX_CONNECTIONS,
     missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
     taken=lambda name: _("A connection named %(name)s already exists.", name=name),
-)  # fmt: skip
+)
 _text = trimmed(config.LONGEST + 1)
 
 
@@ -54,8 +55,11 @@ class PPPoEPage(EntryPage):
         (form,), status = forms.values(), call("status")
         form.port.suggest(ports())
         return {
-            "status": status, "form": form, "opened": sent is not None,
-            "connections": CONNECTIONS.rows(self.settings), "standing": CONNECTIONS.by_name(status),
+            "status": status,
+            "form": form,
+            "opened": sent is not None,
+            "connections": CONNECTIONS.rows(self.settings),
+            "standing": CONNECTIONS.by_name(status),
             "edits": {"sign": _sign, "unknown": unknown_state},
         }
 
@@ -70,8 +74,12 @@ class PPPoEPage(EntryPage):
 
 def register(blueprint: Blueprint) -> None:
     PPPoEPage.register(
-        blueprint, index=("/pppoe", "pppoe"), add=("/pppoe", "add_pppoe"), edit=("/pppoe/<name>", "edit_pppoe"),
-        change=("/pppoe/<name>", "change_pppoe"), remove=("/pppoe/<name>/remove", "remove_pppoe"),
+        blueprint,
+        index=("/pppoe", "pppoe"),
+        add=("/pppoe", "add_pppoe"),
+        edit=("/pppoe/<name>", "edit_pppoe"),
+        change=("/pppoe/<name>", "change_pppoe"),
+        remove=("/pppoe/<name>/remove", "remove_pppoe"),
     )
     blueprint.post("/pppoe/<name>/<any(connect, disconnect):wish>")(command_pppoe)
 
@@ -95,6 +103,10 @@ def unknown_state() -> str:
 def _sign(state: str) -> tuple[str, str]:
     """Return sign and kind (``ok``, ``warn``, ``bad`` or empty) of a connection's state."""
     return {
-        "up": ("✓", "ok"), "dialling": ("…", "warn"), "waiting": ("…", "warn"), "ending": ("…", "warn"),
-        "error": ("✕", "bad"), "held": ("!", "warn"),
-    }.get(state, ("–", ""))  # fmt: skip
+        "up": ("✓", "ok"),
+        "dialling": ("…", "warn"),
+        "waiting": ("…", "warn"),
+        "ending": ("…", "warn"),
+        "error": ("✕", "bad"),
+        "held": ("!", "warn"),
+    }.get(state, ("–", ""))

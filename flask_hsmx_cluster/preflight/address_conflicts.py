@@ -26,24 +26,32 @@ def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe
         try:
             strangers = probe(vip.port, str(vip.address.ip), PROBE_TIMEOUT_S)
         except NetworkError as error:
-            yield Finding("probe_failed",
-                          Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
-                          error.remedy, f"virtual_ips.{at}.port")
+            yield Finding(
+                "probe_failed",
+                Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
+                error.remedy,
+                f"virtual_ips.{at}.port",
+            )
             continue
         if strangers:
             yield in_use(at, vip, strangers)
 
 
 def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
-    return Finding("virtual_ip_in_use",
-                   Sentence("Another machine (%(macs)s) answers for the virtual IP %(ip)s on %(port)s.",
-                            macs=", ".join(macs[:3]), ip=vip.address.ip, port=vip.port),
-                   Sentence("Choose a free address, or remove it from that machine."), f"virtual_ips.{at}.address")
+    return Finding(
+        "virtual_ip_in_use",
+        Sentence(
+            "Another machine (%(macs)s) answers for the virtual IP %(ip)s on %(port)s.",
+            macs=", ".join(macs[:3]),
+            ip=vip.address.ip,
+            port=vip.port,
+        ),
+        Sentence("Choose a free address, or remove it from that machine."),
+        f"virtual_ips.{at}.address",
+    )
 
 
-def check_new_ports(
-    settings: Settings, present: Settings, ports: Mapping[str, Sequence[Port]]
-) -> Iterator[Finding]:
+def check_new_ports(settings: Settings, present: Settings, ports: Mapping[str, Sequence[Port]]) -> Iterator[Finding]:
     """Check that a virtual IP's new port has a carrier on both gateways. Otherwise the move causes a failover.
 
     :param ports: the gateways' ports as far as they are known, by node id.
@@ -52,10 +60,12 @@ def check_new_ports(
     for at, vip in enumerate(settings.virtual_ips):
         for node in settings.nodes if vip.port not in former else ():
             if any(port["name"] == vip.port and not port["carrier"] for port in ports.get(node.node_id, ())):
-                yield Finding("no_carrier",
-                              Sentence("Interface %(port)s of %(name)s has no carrier.", port=vip.port, name=node.name),
-                              Sentence("Connect its cable, and check that the device at the other end is on."),
-                              f"virtual_ips.{at}.port")
+                yield Finding(
+                    "no_carrier",
+                    Sentence("Interface %(port)s of %(name)s has no carrier.", port=vip.port, name=node.name),
+                    Sentence("Connect its cable, and check that the device at the other end is on."),
+                    f"virtual_ips.{at}.port",
+                )
 
 
 #: Maximum number of new addresses probed per port. Probing that many takes ten seconds.
@@ -84,10 +94,17 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
         return
     for where, entry in new:
         if macs := answered.get((entry.port, str(entry.address.ip))):
-            yield Finding("address_in_use",
-                          Sentence("Another machine (%(macs)s) answers for %(ip)s on %(port)s.",
-                                   macs=", ".join(macs[:3]), ip=entry.address.ip, port=entry.port),
-                          Sentence("Choose a free address, or remove it from that machine."), f"{where}.address")
+            yield Finding(
+                "address_in_use",
+                Sentence(
+                    "Another machine (%(macs)s) answers for %(ip)s on %(port)s.",
+                    macs=", ".join(macs[:3]),
+                    ip=entry.address.ip,
+                    port=entry.port,
+                ),
+                Sentence("Choose a free address, or remove it from that machine."),
+                f"{where}.address",
+            )
 
 
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:

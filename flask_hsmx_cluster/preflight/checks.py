@@ -140,10 +140,15 @@ def ports_from(data: Any) -> tuple[Port, ...]:
     :raises ValueError: they are malformed.
     """
     ports = tuple(
-        {**vars(port), "mac": port.mac.lower(), "carrier": port.carrier is True,
-         "addresses": list(port.addresses[:256]), "leased": list(port.leased[:256])}
+        {
+            **vars(port),
+            "mac": port.mac.lower(),
+            "carrier": port.carrier is True,
+            "addresses": list(port.addresses[:256]),
+            "leased": list(port.leased[:256]),
+        }
         for port in read(_PeerPorts, data)
-    )  # fmt: skip
+    )
     if sum(len(port["addresses"]) for port in ports) > MAX_ADDRESSES:
         raise ValueError("too many addresses")
     return ports
@@ -156,9 +161,11 @@ def check_disk(state_dir: str) -> Iterator[Finding]:
     """Check the free disk space for the node store."""
     free = shutil.disk_usage(state_dir).free
     if free < MIN_DISK_FREE:
-        yield Finding("disk_space",
-                      Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
-                      Sentence("Free at least 50 MB on this gateway."))
+        yield Finding(
+            "disk_space",
+            Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
+            Sentence("Free at least 50 MB on this gateway."),
+        )
 
 
 def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Finding]:
@@ -169,11 +176,15 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
                 probe.bind((address, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                yield Finding("heartbeat_port_in_use",
-                              Sentence("Another program uses UDP port %(port)s on %(address)s.", port=port,
-                                       address=address),
-                              Sentence("Stop that program (`ss -lunp sport = %(port)s` shows it), or set "
-                                       "HSMX_CLUSTER_HEARTBEAT_PORT on both gateways.", port=port))
+                yield Finding(
+                    "heartbeat_port_in_use",
+                    Sentence("Another program uses UDP port %(port)s on %(address)s.", port=port, address=address),
+                    Sentence(
+                        "Stop that program (`ss -lunp sport = %(port)s` shows it), or set "
+                        "HSMX_CLUSTER_HEARTBEAT_PORT on both gateways.",
+                        port=port,
+                    ),
+                )
 
 
 def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joining: bool) -> Iterator[Finding]:
@@ -185,9 +196,12 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joini
             used.setdefault(link.ends[node_id].port, joining)
     for name, blocking in used.items():
         if name in by_name and not by_name[name]["carrier"]:
-            yield Finding("no_carrier", Sentence("Interface %(name)s has no carrier.", name=name),
-                          Sentence("Connect its cable, and check that the device at the other end is on."),
-                          blocking=blocking)
+            yield Finding(
+                "no_carrier",
+                Sentence("Interface %(name)s has no carrier.", name=name),
+                Sentence("Connect its cable, and check that the device at the other end is on."),
+                blocking=blocking,
+            )
 
 
 # -- the pair -------------------------------------------------------------------------------------------------
@@ -196,12 +210,17 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joini
 def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
     """Is either gateway in a cluster already?"""
     if own_in_cluster:
-        yield Finding("already_in_cluster", Sentence("This gateway is already in a cluster."),
-                      Sentence("Let this gateway leave that cluster first."))
+        yield Finding(
+            "already_in_cluster",
+            Sentence("This gateway is already in a cluster."),
+            Sentence("Let this gateway leave that cluster first."),
+        )
     if peer.in_cluster:
-        yield Finding("already_in_cluster",
-                      Sentence("%(name)s is already in a cluster with another gateway.", name=peer.name),
-                      Sentence("Let that gateway leave its cluster first."))
+        yield Finding(
+            "already_in_cluster",
+            Sentence("%(name)s is already in a cluster with another gateway.", name=peer.name),
+            Sentence("Let that gateway leave its cluster first."),
+        )
 
 
 def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
@@ -209,36 +228,58 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
     common = min(own.protocol, peer.protocol)
     if common < max(own.protocol_least, peer.protocol_least):
         older = own if own.protocol < peer.protocol else peer
-        yield Finding("protocol_incompatible",
-                      Sentence("The two gateways have no protocol in common (%(name)s: %(protocol)s, %(peer)s: "
-                               "%(peer_protocol)s).",
-                               name=own.name, protocol=own.protocol, peer=peer.name, peer_protocol=peer.protocol),
-                      Sentence("Update %(name)s (firmware %(firmware)s).", name=older.name, firmware=older.firmware))
+        yield Finding(
+            "protocol_incompatible",
+            Sentence(
+                "The two gateways have no protocol in common (%(name)s: %(protocol)s, %(peer)s: %(peer_protocol)s).",
+                name=own.name,
+                protocol=own.protocol,
+                peer=peer.name,
+                peer_protocol=peer.protocol,
+            ),
+            Sentence("Update %(name)s (firmware %(firmware)s).", name=older.name, firmware=older.firmware),
+        )
     elif own.firmware != peer.firmware:
-        yield Finding("firmware_differs",
-                      Sentence("%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.", name=own.name,
-                               firmware=own.firmware, peer=peer.name, peer_firmware=peer.firmware),
-                      Sentence("These versions work together, but update both gateways to the same firmware soon."),
-                      blocking=False)
+        yield Finding(
+            "firmware_differs",
+            Sentence(
+                "%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.",
+                name=own.name,
+                firmware=own.firmware,
+                peer=peer.name,
+                peer_firmware=peer.firmware,
+            ),
+            Sentence("These versions work together, but update both gateways to the same firmware soon."),
+            blocking=False,
+        )
     if own.heartbeat_port != peer.heartbeat_port:
-        yield Finding("heartbeat_ports_differ",
-                      Sentence("Heartbeats use UDP port %(heartbeat_port)s on %(name)s and %(peer)s on %(peer_name)s.",
-                               heartbeat_port=own.heartbeat_port, name=own.name, peer=peer.heartbeat_port,
-                               peer_name=peer.name),
-                      Sentence("Set HSMX_CLUSTER_HEARTBEAT_PORT to the same value on both gateways."))
+        yield Finding(
+            "heartbeat_ports_differ",
+            Sentence(
+                "Heartbeats use UDP port %(heartbeat_port)s on %(name)s and %(peer)s on %(peer_name)s.",
+                heartbeat_port=own.heartbeat_port,
+                name=own.name,
+                peer=peer.heartbeat_port,
+                peer_name=peer.name,
+            ),
+            Sentence("Set HSMX_CLUSTER_HEARTBEAT_PORT to the same value on both gateways."),
+        )
 
 
 def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
     """Do the wall clocks agree? Nothing is decided by them, but event logs are read side by side."""
     difference_s = peer.wall_s - own_wall_s
     if abs(difference_s) > CLOCK_DIFFERENCE_S:
-        yield Finding("clock_difference",
-                      Sentence("The clock of %(name)s is %(seconds)s s ahead.", name=peer.name,
-                               seconds=f"{difference_s:.0f}")
-                      if difference_s > 0
-                      else Sentence("The clock of %(name)s is %(seconds)s s behind.", name=peer.name,
-                                    seconds=f"{-difference_s:.0f}"),
-                      Sentence("Use the same time server on both gateways."), blocking=False)
+        yield Finding(
+            "clock_difference",
+            Sentence("The clock of %(name)s is %(seconds)s s ahead.", name=peer.name, seconds=f"{difference_s:.0f}")
+            if difference_s > 0
+            else Sentence(
+                "The clock of %(name)s is %(seconds)s s behind.", name=peer.name, seconds=f"{-difference_s:.0f}"
+            ),
+            Sentence("Use the same time server on both gateways."),
+            blocking=False,
+        )
 
 
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
@@ -253,13 +294,20 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
         for facts in (own, peer):
             names = sorted(str(port["name"]) for port in facts.ports)
             if vip.port not in names:
-                yield Finding("port_names_differ",
-                              Sentence("%(name)s has no interface %(port)s for the virtual IP %(ip)s. Its interfaces "
-                                       "are: %(names)s.", name=facts.name, port=vip.port, ip=vip.address.ip,
-                                       names=", ".join(names[:12])),
-                              Sentence("Interfaces must have the same names on both gateways. Rename the interface, or "
-                                       "choose another."),
-                              f"virtual_ips.{at}.port")
+                yield Finding(
+                    "port_names_differ",
+                    Sentence(
+                        "%(name)s has no interface %(port)s for the virtual IP %(ip)s. Its interfaces are: %(names)s.",
+                        name=facts.name,
+                        port=vip.port,
+                        ip=vip.address.ip,
+                        names=", ".join(names[:12]),
+                    ),
+                    Sentence(
+                        "Interfaces must have the same names on both gateways. Rename the interface, or choose another."
+                    ),
+                    f"virtual_ips.{at}.port",
+                )
 
 
 def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iterator[Finding]:
@@ -269,21 +317,29 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
         try:
             answered = probe(vip.port, str(vip.address.ip), PROBE_TIMEOUT_S)
         except NetworkError as error:
-            yield Finding("probe_failed",
-                          Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
-                          error.remedy, f"virtual_ips.{at}.port")
+            yield Finding(
+                "probe_failed",
+                Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
+                error.remedy,
+                f"virtual_ips.{at}.port",
+            )
             continue
         strangers = [mac for mac in answered if mac != macs.get(vip.port) and not (vip.virtual_mac and _local(mac))]
         if strangers:
             yield in_use(at, vip, strangers)
         elif not answered:
-            yield Finding("not_same_network",
-                          Sentence("The virtual IP %(ip)s on %(name)s does not answer on this gateway's %(port)s: the "
-                                   "two interfaces are not on the same network.", ip=vip.address.ip, name=creator.name,
-                                   port=vip.port),
-                          Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.",
-                                   port=vip.port),
-                          f"virtual_ips.{at}.port")
+            yield Finding(
+                "not_same_network",
+                Sentence(
+                    "The virtual IP %(ip)s on %(name)s does not answer on this gateway's %(port)s: the "
+                    "two interfaces are not on the same network.",
+                    ip=vip.address.ip,
+                    name=creator.name,
+                    port=vip.port,
+                ),
+                Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.", port=vip.port),
+                f"virtual_ips.{at}.port",
+            )
 
 
 def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
@@ -300,13 +356,25 @@ def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerFacts) -> Iter
     """Can the peer's web app be reached over each link?"""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
-            yield Finding("http_unreachable",
-                          Sentence("The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
-                                   "over the %(kind)s link: %(why)s.", name=peer.name, remote=route.remote,
-                                   http_port=peer.http_port, kind=kind, why=why),
-                          Sentence("Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and "
-                                   "check the cable.", local=route.local, http_port=peer.http_port, name=peer.name),
-                          f"links.{kind}.{peer.node_id}.address")
+            yield Finding(
+                "http_unreachable",
+                Sentence(
+                    "The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
+                    "over the %(kind)s link: %(why)s.",
+                    name=peer.name,
+                    remote=route.remote,
+                    http_port=peer.http_port,
+                    kind=kind,
+                    why=why,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and check the cable.",
+                    local=route.local,
+                    http_port=peer.http_port,
+                    name=peer.name,
+                ),
+                f"links.{kind}.{peer.node_id}.address",
+            )
 
 
 def check_heartbeats(
@@ -328,13 +396,25 @@ def check_heartbeats(
             (kind in heard, peer.name, route.remote, own_name),
         ):
             if not there:
-                yield Finding("heartbeat_unreachable",
-                              Sentence("Heartbeats from %(sender)s to %(receiver)s, UDP port %(port)s, do not arrive "
-                                       "over the %(kind)s link.", sender=sender, receiver=receiver, port=port,
-                                       kind=kind),
-                              Sentence("Allow %(source)s to reach UDP port %(port)s in the firewall of %(receiver)s, "
-                                       "and check the cable.", source=source, port=port, receiver=receiver),
-                              f"links.{kind}.{peer.node_id}.address")
+                yield Finding(
+                    "heartbeat_unreachable",
+                    Sentence(
+                        "Heartbeats from %(sender)s to %(receiver)s, UDP port %(port)s, do not arrive "
+                        "over the %(kind)s link.",
+                        sender=sender,
+                        receiver=receiver,
+                        port=port,
+                        kind=kind,
+                    ),
+                    Sentence(
+                        "Allow %(source)s to reach UDP port %(port)s in the firewall of %(receiver)s, "
+                        "and check the cable.",
+                        source=source,
+                        port=port,
+                        receiver=receiver,
+                    ),
+                    f"links.{kind}.{peer.node_id}.address",
+                )
 
 
 class EchoWindow:

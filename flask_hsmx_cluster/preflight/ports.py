@@ -36,8 +36,13 @@ class PortResult:
 
 def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
     """Try to connect to the TCP ports of the peer over each link, all at the same time: a second at most."""
-    wanted = [(kind, route, service) for service in targets if service.protocol == "tcp"
-              for kind, route in routes.items() if goes_over(service.use, kind)]
+    wanted = [
+        (kind, route, service)
+        for service in targets
+        if service.protocol == "tcp"
+        for kind, route in routes.items()
+        if goes_over(service.use, kind)
+    ]
     found: dict[int, str] = {}
 
     def attempt(number: int, route: PeerRoute, port: int) -> None:
@@ -51,8 +56,10 @@ def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> li
         thread.start()
     for thread in threads:
         thread.join(10)
-    return [PortResult(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
-            for number, (kind, _route, service) in enumerate(wanted)]
+    return [
+        PortResult(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
+        for number, (kind, _route, service) in enumerate(wanted)
+    ]
 
 
 def check_tried(
@@ -69,14 +76,30 @@ def check_tried(
         if not trial.why or trial.kind not in routes or (trial.use in idle and trial.why == REFUSED):
             continue
         route, what = routes[trial.kind], USES[Use(trial.use)]
-        yield Finding("port_closed",
-                      Sentence("%(sender)s cannot reach %(receiver)s at %(remote)s, TCP port %(port)s (%(what)s), over "
-                               "the %(kind)s link: %(why)s.", sender=sender, receiver=receiver, remote=route.remote,
-                               port=trial.port, what=what, kind=trial.kind, why=trial.why),
-                      Sentence("Allow %(local)s to reach TCP port %(port)s in the firewall of %(receiver)s (`flask "
-                               "cluster firewall rules` prints the rule there). Also check the cable, and that the "
-                               "service is running.", local=route.local, port=trial.port, receiver=receiver),
-                      f"links.{trial.kind}", blocking=False)
+        yield Finding(
+            "port_closed",
+            Sentence(
+                "%(sender)s cannot reach %(receiver)s at %(remote)s, TCP port %(port)s (%(what)s), over "
+                "the %(kind)s link: %(why)s.",
+                sender=sender,
+                receiver=receiver,
+                remote=route.remote,
+                port=trial.port,
+                what=what,
+                kind=trial.kind,
+                why=trial.why,
+            ),
+            Sentence(
+                "Allow %(local)s to reach TCP port %(port)s in the firewall of %(receiver)s (`flask "
+                "cluster firewall rules` prints the rule there). Also check the cable, and that the "
+                "service is running.",
+                local=route.local,
+                port=trial.port,
+                receiver=receiver,
+            ),
+            f"links.{trial.kind}",
+            blocking=False,
+        )
 
 
 def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config: AgentConfig) -> Iterator[Finding]:
@@ -90,8 +113,9 @@ def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config
     yield from check_tried(tried, routes, own.name, peer.name, config)
 
 
-def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int, sender: str, receiver: str
-                ) -> Iterator[Finding]:  # fmt: skip
+def check_heard(
+    heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int, sender: str, receiver: str
+) -> Iterator[Finding]:
     """Over which links do heartbeats not arrive?
 
     :param heard: kinds of links over which the receiver hears the sender.
@@ -99,14 +123,27 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
     """
     for kind, route in routes.items():
         if kind not in heard:
-            yield Finding("port_closed",
-                          Sentence("Heartbeats from %(sender)s to %(receiver)s do not arrive at %(remote)s, UDP port "
-                                   "%(port)s, over the %(kind)s link.", sender=sender, receiver=receiver,
-                                   remote=route.remote, port=port, kind=kind),
-                          Sentence("Allow %(local)s to reach UDP port %(port)s in the firewall of %(receiver)s (`flask "
-                                   "cluster firewall rules` prints the rule there). Also check the cable.",
-                                   local=route.local, port=port, receiver=receiver),
-                          f"links.{kind}", blocking=False)
+            yield Finding(
+                "port_closed",
+                Sentence(
+                    "Heartbeats from %(sender)s to %(receiver)s do not arrive at %(remote)s, UDP port "
+                    "%(port)s, over the %(kind)s link.",
+                    sender=sender,
+                    receiver=receiver,
+                    remote=route.remote,
+                    port=port,
+                    kind=kind,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach UDP port %(port)s in the firewall of %(receiver)s (`flask "
+                    "cluster firewall rules` prints the rule there). Also check the cable.",
+                    local=route.local,
+                    port=port,
+                    receiver=receiver,
+                ),
+                f"links.{kind}",
+                blocking=False,
+            )
 
 
 _Services = Annotated[list[Service], max_length(MAX_SERVICES)]

@@ -12,32 +12,52 @@ from ..values import Json
 from .sheet import MAX_TEXT, ServiceResult
 
 _STATES: dict[str, Literal["good", "bad", "pending"]] = {
-    "runs": "good", "good": "good", "done": "good", "up": "good", "failed": "bad", "bad": "bad",
-}  # fmt: skip
+    "runs": "good",
+    "good": "good",
+    "done": "good",
+    "up": "good",
+    "failed": "bad",
+    "bad": "bad",
+}
 
 
 def obstacles(status: Json) -> Iterator[Finding]:
     """Yield what forbids a rehearsal now."""
     cluster, peer = status["cluster"], status["peer"]
     if cluster is None or peer is None:
-        yield Finding("ready", Sentence("A rehearsal needs a cluster of two gateways."),
-                      Sentence("Create a cluster, and let the other gateway join it."))  # fmt: skip
+        yield Finding(
+            "ready",
+            Sentence("A rehearsal needs a cluster of two gateways."),
+            Sentence("Create a cluster, and let the other gateway join it."),
+        )
         return
     if status["node"]["maintenance_left_s"] is not None or peer.get("maintenance"):
         yield Finding("maintenance", Sentence("A gateway is in maintenance."), Sentence("End the maintenance first."))
     elif not status["readiness"]["ready"]:
         why = joined(status["readiness"]["reasons"])
-        yield Finding("ready", Sentence("A failover would not work now. %(why)s", why=why),
-                      Sentence("The status page shows what to do."))  # fmt: skip
+        yield Finding(
+            "ready",
+            Sentence("A failover would not work now. %(why)s", why=why),
+            Sentence("The status page shows what to do."),
+        )
     if status["renewal"]["kind"]:
-        yield Finding("renewal", Sentence("A certificate renewal or an upgrade is under way."),
-                      Sentence("Finish it, or end it on its page."))  # fmt: skip
+        yield Finding(
+            "renewal",
+            Sentence("A certificate renewal or an upgrade is under way."),
+            Sentence("Finish it, or end it on its page."),
+        )
     if cluster.get("unconfirmed"):
-        yield Finding("settings", Sentence("The last change of the settings is not confirmed yet."),
-                      Sentence("Confirm it, or wait until the former settings return."))  # fmt: skip
+        yield Finding(
+            "settings",
+            Sentence("The last change of the settings is not confirmed yet."),
+            Sentence("Confirm it, or wait until the former settings return."),
+        )
     elif cluster["pending"] or cluster["conflict"]:
-        yield Finding("settings", Sentence("The two gateways have different settings."),
-                      Sentence("Open the settings page, and wait until both gateways have the same ones."))  # fmt: skip
+        yield Finding(
+            "settings",
+            Sentence("The two gateways have different settings."),
+            Sentence("Open the settings page, and wait until both gateways have the same ones."),
+        )
 
 
 def services(status: Json) -> list[ServiceResult]:

@@ -37,14 +37,19 @@ def _status(as_json: bool) -> None:
         say("✓ A rehearsal can begin.")
     _print_window(overview["window"])
     for sheet in overview["sheets"]:
-        say(f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
-            f"{words.longest_outage(sheet).text:>12}  {words.who(sheet)}")  # fmt: skip
+        say(
+            f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
+            f"{words.longest_outage(sheet).text:>12}  {words.who(sheet)}"
+        )
     return None
 
 
 @_rehearsal_command
-@click.option("--fail-back/--no-fail-back", default=None,
-              help="Default: fail back, unless the preferred gateway was about to take over.")  # fmt: skip
+@click.option(
+    "--fail-back/--no-fail-back",
+    default=None,
+    help="Default: fail back, unless the preferred gateway was about to take over.",
+)
 @click.option("--wait/--no-wait", default=True, help="Wait for the result (default).")
 def _begin(fail_back: bool | None, wait: bool, as_json: bool) -> None:
     """Rehearse now.
@@ -126,8 +131,11 @@ def _print_sheet(sheet: Json, as_json: bool) -> None:
     say(f"  When: {format_time(sheet['began_at'], 'seconds')}")
     say(f"  Who: {words.who(sheet)}")
     lines = words.figures(sheet)
-    lines += [(f"To {move['to']}, {found['address']} on {found['port']}", words.outage(found))
-              for move in sheet["moves"] for found in move["outages"]]  # fmt: skip
+    lines += [
+        (f"To {move['to']}, {found['address']} on {found['port']}", words.outage(found))
+        for move in sheet["moves"]
+        for found in move["outages"]
+    ]
     lines += [(f"{row['name']} on {row['gateway']}", words.service(row)) for row in sheet["services"]]
     for label, line in lines:
         say(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))

@@ -42,8 +42,10 @@ def from_peer(parse: type[T] | Callable[[Any], T], data: object) -> T:
     try:
         return read(parse, data) if isinstance(parse, type) else parse(data)
     except ValueError:
-        raise PeerUnavailable(Sentence("The other gateway's message about a rehearsal cannot be read."),
-                              Sentence("Install the same version on both gateways.")) from None
+        raise PeerUnavailable(
+            Sentence("The other gateway's message about a rehearsal cannot be read."),
+            Sentence("Install the same version on both gateways."),
+        ) from None
 
 
 class ThisGateway:

@@ -50,10 +50,13 @@ class Book:
         newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
         sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
         return Book(
-            self.cluster_id, newer.window, newer.window_revision, tuple(sorted({*self.used, *other.used})[-MAX_USED:]),
+            self.cluster_id,
+            newer.window,
+            newer.window_revision,
+            tuple(sorted({*self.used, *other.used})[-MAX_USED:]),
             max(self.dismissed, other.dismissed),
             tuple(sorted(sheets.values(), key=lambda sheet: (sheet.number, sheet.id), reverse=True)[:MAX_SHEETS]),
-        )  # fmt: skip
+        )
 
     def running(self) -> Sheet | None:
         return next((sheet for sheet in self.sheets if sheet.result == "running"), None)

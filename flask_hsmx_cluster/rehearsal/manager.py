@@ -62,9 +62,14 @@ class RehearsalManager(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, status: Callable[[], Json], hand_over: Callable[[], Json],
-        data: DataAdmin | None, soon: Callable[[str], None],
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        status: Callable[[], Json],
+        hand_over: Callable[[], Json],
+        data: DataAdmin | None,
+        soon: Callable[[str], None],
+    ) -> None:
         self._cluster, self._rpc, self._status, self._data, self._soon = cluster, rpc, status, data, soon
         self._here, self._there = ThisGateway(cluster, rpc, status, hand_over), OtherGateway(rpc)
         self._logbook = Logbook(Path(cluster.config.state_dir, "rehearsals.json"), self._cluster_id)
@@ -102,16 +107,20 @@ class RehearsalManager(Manager):
             "running": running and running.id,
             "alarm": alarming and alarming.id,
             "window": self._window_status(book),
-            "sheets": [{key: value for key, value in sheet.as_dict().items() if key not in ("moves", "services")}
-                       for sheet in book.sheets],
-        }  # fmt: skip
+            "sheets": [
+                {key: value for key, value in sheet.as_dict().items() if key not in ("moves", "services")}
+                for sheet in book.sheets
+            ],
+        }
 
     def sheet(self, sheet_id: str = "") -> Json:
         """Return a sheet; without an id the newest one."""
         found = next((sheet for sheet in self._logbook.book.sheets if sheet_id in ("", sheet.id)), None)
         if found is None:
-            raise RequestRefused(Sentence("There is no such rehearsal."),
-                                 Sentence("The gateways keep the last %(count)s sheets.", count=MAX_SHEETS))
+            raise RequestRefused(
+                Sentence("There is no such rehearsal."),
+                Sentence("The gateways keep the last %(count)s sheets.", count=MAX_SHEETS),
+            )
         return found.as_dict()
 
     def begin(self, fail_back: bool | None = None) -> Json:
@@ -134,8 +143,12 @@ class RehearsalManager(Manager):
         """Allow a rehearsal each week."""
         window = Window(day, time, zone, fail_back, user.current(), wall_time())
         opens = window.opening(datetime.now(UTC), self._logbook.book.used)
-        return self._set_window(window, Sentence("A weekly rehearsal was allowed. Its next window opens at %(time)s.",
-                                                 time=f"{opens:%Y-%m-%d %H:%M} UTC"))  # fmt: skip
+        return self._set_window(
+            window,
+            Sentence(
+                "A weekly rehearsal was allowed. Its next window opens at %(time)s.", time=f"{opens:%Y-%m-%d %H:%M} UTC"
+            ),
+        )
 
     def disallow(self) -> Json:
         """Withdraw the weekly window."""
@@ -179,8 +192,13 @@ class RehearsalManager(Manager):
         active, passive = (own, peer) if own["role"] == "active" else (peer, own)
         preferred = next((one["name"] for one in (own, peer) if preference and one["id"] == preference["node"]), "")
         returning = preference is not None and preference["left_s"] is not None
-        return {"first": active["name"], "second": passive["name"], "preferred": preferred, "fail_back": not returning,
-                "shared": self._shared()}  # fmt: skip
+        return {
+            "first": active["name"],
+            "second": passive["name"],
+            "preferred": preferred,
+            "fail_back": not returning,
+            "shared": self._shared(),
+        }
 
     def _shared(self) -> bool:
         return self._data is not None and self._data.shared
@@ -248,9 +266,17 @@ class RehearsalManager(Manager):
         book = self._logbook.book
         by = book.window.by if weekly and book.window else user.current()
         return Sheet(
-            secrets.token_hex(4), book.sheets[0].number + 1 if book.sheets else 1, wall_time(), self._cluster.node_id,
-            self._cluster.config.node_name, self._peer()[1], by, weekly, fail_back, self._shared(),
-        )  # fmt: skip
+            secrets.token_hex(4),
+            book.sheets[0].number + 1 if book.sheets else 1,
+            wall_time(),
+            self._cluster.node_id,
+            self._cluster.config.node_name,
+            self._peer()[1],
+            by,
+            weekly,
+            fail_back,
+            self._shared(),
+        )
 
     def _conduct(self, run: Run) -> None:
         try:
@@ -268,8 +294,9 @@ class RehearsalManager(Manager):
         if (run := self._run) is None:
             raise RequestRefused(Sentence("No rehearsal is under way."))
         run.stopped.set()
-        self._cluster.store.record("rehearsal_stopped", "info",
-                                   Sentence("Rehearsal %(number)s was stopped.", number=run.sheet.number))  # fmt: skip
+        self._cluster.store.record(
+            "rehearsal_stopped", "info", Sentence("Rehearsal %(number)s was stopped.", number=run.sheet.number)
+        )
         return {}
 
     def _revised(self, sheet: Sheet) -> Sheet:
@@ -287,14 +314,22 @@ class RehearsalManager(Manager):
         if sheet.result == "failed":
             store.record("rehearsal_failed", "warning", _failure(sheet), evidence)
         elif sheet.result == "passed":
-            store.record("rehearsal_passed", "info",
-                         Sentence("Rehearsal %(number)s passed.", number=sheet.number), evidence)  # fmt: skip
+            store.record(
+                "rehearsal_passed", "info", Sentence("Rehearsal %(number)s passed.", number=sheet.number), evidence
+            )
         self._add(sheets=(self._revised(replace(sheet, ended_at=wall_time())),))
         self._share()
 
     def _fail(self, sheet: Sheet, cause: str, remedy: str) -> None:
-        self._end(replace(sheet, result="failed", failed_step=sheet.failed_step or sheet.step,
-                          cause=sheet.cause or cause[:MAX_TEXT], remedy=sheet.remedy or remedy[:MAX_TEXT]))  # fmt: skip
+        self._end(
+            replace(
+                sheet,
+                result="failed",
+                failed_step=sheet.failed_step or sheet.step,
+                cause=sheet.cause or cause[:MAX_TEXT],
+                remedy=sheet.remedy or remedy[:MAX_TEXT],
+            )
+        )
 
     # -- the job ------------------------------------------------------------------------------------------------
 
@@ -325,8 +360,10 @@ class RehearsalManager(Manager):
             return f"the next window opens at {opens.isoformat()}"
         try:
             if self._share() and abs(self._clocks_differ_s) > MAX_CLOCK_DIFFERENCE_S:
-                raise RequestRefused(Sentence("The rehearsal did not begin, because the gateways' clocks differ."),
-                                     Sentence("Set both clocks, best with NTP."))  # fmt: skip
+                raise RequestRefused(
+                    Sentence("The rehearsal did not begin, because the gateways' clocks differ."),
+                    Sentence("Set both clocks, best with NTP."),
+                )
             self._begin(book.window.fail_back, opens.isoformat())
         except ClusterError as error:
             book = self._logbook.book
@@ -348,8 +385,11 @@ class RehearsalManager(Manager):
         except ClusterError as error:
             self._peer_problem = Finding("peer", error.message, error.remedy)
             if error.message == NOT_UNDERSTOOD:
-                self._peer_problem = Finding("version", Sentence("The other gateway's version cannot rehearse."),
-                                             Sentence("Upgrade the extension on the other gateway."))
+                self._peer_problem = Finding(
+                    "version",
+                    Sentence("The other gateway's version cannot rehearse."),
+                    Sentence("Upgrade the extension on the other gateway."),
+                )
             return False
         return True
 
@@ -372,8 +412,11 @@ class RehearsalManager(Manager):
         """Return the book with only those sheets that the other gateway lacks."""
         has = self._peer_has
         lacking = tuple(sheet for sheet in book.sheets if has.get(sheet.id, -1) < sheet.revision)
-        return {"book": replace(book, sheets=lacking[:SHEETS_PER_MESSAGE]).as_json(), "has": _revisions(book),
-                "wall_s": time.time()}  # fmt: skip
+        return {
+            "book": replace(book, sheets=lacking[:SHEETS_PER_MESSAGE]).as_json(),
+            "has": _revisions(book),
+            "wall_s": time.time(),
+        }
 
     def _take(self, data: Json) -> None:
         message, book = from_peer(_Message, data), from_peer(Book.from_json, data.get("book"))
@@ -392,5 +435,7 @@ def _failure(sheet: Sheet) -> Sentence:
 
 
 def _unheard(name: str) -> tuple[str, str]:
-    return (Sentence("%(name)s stopped answering during the rehearsal.", name=name),
-            Sentence("Check whether %(name)s is on, and whether its agent and its web app run.", name=name))
+    return (
+        Sentence("%(name)s stopped answering during the rehearsal.", name=name),
+        Sentence("Check whether %(name)s is on, and whether its agent and its web app run.", name=name),
+    )

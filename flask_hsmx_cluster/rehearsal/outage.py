@@ -69,8 +69,9 @@ class ProbeRecorder:
         if spans and spans[-1].end >= record.until:
             spans = (*spans[:-1], replace(spans[-1], late_s=now - spans[-1].end))
         self._turns.append(now)
-        self.record = replace(record, spans=spans, until=now, asked=record.asked + asked,
-                              unanswered=record.unanswered + asked)  # fmt: skip
+        self.record = replace(
+            record, spans=spans, until=now, asked=record.asked + asked, unanswered=record.unanswered + asked
+        )
 
     def answer(self, now: float) -> None:
         spans = list(self.record.spans)

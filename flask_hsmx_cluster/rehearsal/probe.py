@@ -124,10 +124,12 @@ class Prober:
         self._targets, self._token, self._echo = wanted, token, 1 + secrets.randbelow(2**32 - 1)
         neighbours = sum(target.record.method == "neighbour" for target in wanted)
         self._askers = {
-            (target.request.port, target.request.target):
-                _Asker(target.record, target.request, self._echo, active, neighbours)
-            for target in wanted if target.request
-        }  # fmt: skip
+            (target.request.port, target.request.target): _Asker(
+                target.record, target.request, self._echo, active, neighbours
+            )
+            for target in wanted
+            if target.request
+        }
         self.delay_s: float | None = None
         self._stopped = threading.Event()
         if self._askers:
@@ -144,16 +146,26 @@ class Prober:
     def _open(self) -> socket.socket:
         addresses = [address for _port, address in self._askers]
         # In ascending order: a load beyond the end of a packet drops it.
-        words = sorted([(0, self._token), (_ECHO_AT, self._echo), (_ECHO_6_AT, self._echo), *(
-            (_ARP_SENDER_AT if len(address) == 4 else _ADVERTISED_AT, int.from_bytes(address[-4:]))
-            for address in addresses)])  # fmt: skip
+        words = sorted(
+            [
+                (0, self._token),
+                (_ECHO_AT, self._echo),
+                (_ECHO_6_AT, self._echo),
+                *(
+                    (_ARP_SENDER_AT if len(address) == 4 else _ADVERTISED_AT, int.from_bytes(address[-4:]))
+                    for address in addresses
+                ),
+            ]
+        )
         program = [line for at, word in words for line in ((0x20, 0, 0, at), (0x15, 0, 1, word), (0x06, 0, 0, 64))]
         try:
             opened = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
             attach_filter(opened, [*program, (0x06, 0, 0, 0)])
         except OSError as error:
-            raise NetworkError(Sentence("The outage cannot be measured: %(cause)s.", cause=cause_of(error)),
-                               Sentence("The agent needs CAP_NET_RAW.")) from error
+            raise NetworkError(
+                Sentence("The outage cannot be measured: %(cause)s.", cause=cause_of(error)),
+                Sentence("The agent needs CAP_NET_RAW."),
+            ) from error
         return opened
 
     def _run(self) -> None:

@@ -89,9 +89,13 @@ class Run:
     """
 
     def __init__(
-        self, sheet: Sheet, here: GatewayAccess, there: GatewayAccess, compare: Callable[[bool], Json],
+        self,
+        sheet: Sheet,
+        here: GatewayAccess,
+        there: GatewayAccess,
+        compare: Callable[[bool], Json],
         publish: Callable[[Sheet], Sheet],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.sheet, self._here, self._there, self._compare, self._publish = sheet, here, there, compare, publish
         self.stopped = self._ends_pause = threading.Event()
         self._offset = Offset()
@@ -199,15 +203,20 @@ class Run:
                 with suppress(ClusterError):  # a prober also ends automatically
                     gateway.probe(0, ())
         ahead_s = self._offset.middle if giver is self._there else -self._offset.middle
-        outages = tuple(outage(early, late, ahead_s, self._offset.error)
-                        for early, late in zip(before, after, strict=False))  # fmt: skip
+        outages = tuple(
+            outage(early, late, ahead_s, self._offset.error) for early, late in zip(before, after, strict=False)
+        )
         self._note(moves=(*self.sheet.moves[:-1], replace(move, outages=outages)))
         self._active_look(taker, to)
         if silent := next((found for found in outages if not found.ended), None):
             raise RequestRefused(
                 Sentence("%(address)s did not answer after the failover to %(name)s.", address=silent.address, name=to),
-                Sentence("Check the cable, the switch port and the firewall of %(name)s on %(port)s.",
-                         name=to, port=silent.port))  # fmt: skip
+                Sentence(
+                    "Check the cable, the switch port and the firewall of %(name)s on %(port)s.",
+                    name=to,
+                    port=silent.port,
+                ),
+            )
 
     def _read(self, gateway: GatewayAccess) -> tuple[ProbeRecord, ...]:
         """Return a gateway's records, and narrow the offset of the clocks."""
@@ -225,16 +234,20 @@ class Run:
         """Return the state of the gateway that should be active."""
         look = gateway.look()
         if look.role != "active":
-            raise RequestRefused(Sentence("%(name)s lost the active role during the rehearsal.", name=name),
-                                 Sentence("The events say why."))  # fmt: skip
+            raise RequestRefused(
+                Sentence("%(name)s lost the active role during the rehearsal.", name=name),
+                Sentence("The events say why."),
+            )
         return look
 
     def _wait_until_ready(self) -> None:
         """Wait until the former active gateway follows."""
         if not self._wait(lambda: not self._active_look(self._there, self.sheet.second).obstacle, READY_S):
             look = self._there.look()
-            raise RequestRefused(Sentence("The cluster did not get ready again after the failover. %(why)s",
-                                          why=look.obstacle), look.remedy)  # fmt: skip
+            raise RequestRefused(
+                Sentence("The cluster did not get ready again after the failover. %(why)s", why=look.obstacle),
+                look.remedy,
+            )
 
     # -- services and data --------------------------------------------------------------------------------------
 
@@ -251,8 +264,9 @@ class Run:
             self._note(services=(*earlier, *found))
         if found and found[0].state != "good":
             cause = Sentence("%(service)s did not work on %(name)s.", service=found[0].name, name=name)
-            raise RequestRefused(joined([cause, found[0].problem]),
-                                 Sentence("See the agent's log on %(name)s.", name=name))  # fmt: skip
+            raise RequestRefused(
+                joined([cause, found[0].problem]), Sentence("See the agent's log on %(name)s.", name=name)
+            )
 
     def _compare_data(self) -> None:
         state = self._compare(True)
@@ -263,16 +277,31 @@ class Run:
             return not state["under_way"]
 
         if not self._wait(ended, COMPARE_S):
-            raise RequestRefused(Sentence("The comparison of the data took too long."),
-                                 Sentence("It goes on. Its own page shows the result."))  # fmt: skip
+            raise RequestRefused(
+                Sentence("The comparison of the data took too long."),
+                Sentence("It goes on. Its own page shows the result."),
+            )
         if state["result"] is None:
-            raise RequestRefused(joined([Sentence("The data could not be compared."), state["error"]]),
-                                 state.get("remedy", ""))  # fmt: skip
+            raise RequestRefused(
+                joined([Sentence("The data could not be compared."), state["error"]]), state.get("remedy", "")
+            )
         tables = state["result"]["tables"]
-        differing = [table["table"] for table in tables if table["differing"] or table["incomplete"]
-                     or not (table["equal"] or table["unsettled"])]  # fmt: skip
-        self._note(data=Comparison(not differing, len(tables), sum(table["rows"] for table in tables),
-                                   sum(table["unsettled"] for table in tables), tuple(differing[:MAX_TABLES])))
+        differing = [
+            table["table"]
+            for table in tables
+            if table["differing"] or table["incomplete"] or not (table["equal"] or table["unsettled"])
+        ]
+        self._note(
+            data=Comparison(
+                not differing,
+                len(tables),
+                sum(table["rows"] for table in tables),
+                sum(table["unsettled"] for table in tables),
+                tuple(differing[:MAX_TABLES]),
+            )
+        )
         if differing:
-            raise RequestRefused(Sentence("The data of the two gateways differs."),
-                                 Sentence("Compare the data on its own page, which lists the rows."))  # fmt: skip
+            raise RequestRefused(
+                Sentence("The data of the two gateways differs."),
+                Sentence("Compare the data on its own page, which lists the rows."),
+            )

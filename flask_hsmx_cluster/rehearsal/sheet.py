@@ -122,8 +122,11 @@ class Sheet:
     def longest(self) -> Outage | None:
         """Return the longest measured outage. A coarse one by ARP counts only with the part that is certain."""
         measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
-        return max(measured, key=lambda outage: (outage.ms or 0) - (
-            outage.resolution_ms or 0 if outage.method == "neighbour" else 0), default=None)  # fmt: skip
+        return max(
+            measured,
+            key=lambda outage: (outage.ms or 0) - (outage.resolution_ms or 0 if outage.method == "neighbour" else 0),
+            default=None,
+        )
 
     def as_dict(self) -> Json:
         """Return the sheet as the verbs show it."""

@@ -30,9 +30,11 @@ class Line(NamedTuple):
 
 def result(sheet: Json) -> Line:
     return {
-        "running": Line("info", _("Under way")), "passed": Line("ok", _("Passed")),
-        "failed": Line("bad", _("Failed")), "stopped": Line("plain", _("Stopped")),
-    }[sheet["result"]]  # fmt: skip
+        "running": Line("info", _("Under way")),
+        "passed": Line("ok", _("Passed")),
+        "failed": Line("bad", _("Failed")),
+        "stopped": Line("plain", _("Stopped")),
+    }[sheet["result"]]
 
 
 def headline(sheet: Json) -> str:
@@ -93,8 +95,13 @@ def service(row: Json) -> Line:
 
 
 def service_kind(row: Json) -> str:
-    return {"service": _("Service"), "check": _("Health check"), "guest_check": _("Guest check"), "hook": _("Hook"),
-            "pppoe": "PPPoE"}[row["kind"]]  # fmt: skip
+    return {
+        "service": _("Service"),
+        "check": _("Health check"),
+        "guest_check": _("Guest check"),
+        "hook": _("Hook"),
+        "pppoe": "PPPoE",
+    }[row["kind"]]
 
 
 def data(sheet: Json) -> Line:
@@ -107,8 +114,12 @@ def data(sheet: Json) -> Line:
         return Line("bad", _("Differs"), ", ".join(found["differing"]))
     note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(found["tables"]), rows=number(found["rows"]))
     if found["unsettled"]:
-        note = _("Tables: %(tables)s, rows: %(rows)s, changing too fast to compare: %(unsettled)s",
-                 tables=number(found["tables"]), rows=number(found["rows"]), unsettled=number(found["unsettled"]))
+        note = _(
+            "Tables: %(tables)s, rows: %(rows)s, changing too fast to compare: %(unsettled)s",
+            tables=number(found["tables"]),
+            rows=number(found["rows"]),
+            unsettled=number(found["unsettled"]),
+        )
     return Line("ok", _("Equal"), note)
 
 
@@ -132,16 +143,20 @@ def step_titles(plan: Json) -> dict[str, str]:
 def steps(sheet: Json) -> list[tuple[str, Line]]:
     """Return the state of each step (``done``, ``now``, ``next``, ``failed``, ``skipped``) and its line."""
     marks = {
-        "done": ("ok", _("done")), "now": ("info", _("under way")), "next": ("plain", ""),
-        "failed": ("bad", _("failed")), "skipped": ("plain", _("skipped")),
-    }  # fmt: skip
+        "done": ("ok", _("done")),
+        "now": ("info", _("under way")),
+        "next": ("plain", ""),
+        "failed": ("bad", _("failed")),
+        "skipped": ("plain", _("skipped")),
+    }
     titles = step_titles(sheet)
     if sheet["step"] == "failback" and sheet["failed_step"] not in (None, "failback"):
         titles["failback"] = _("Give the role back to %(name)s", name=sheet["first"])
     elif not sheet["fail_back"]:
         del titles["failback"]
-    return [(state := _state(sheet, step), Line(marks[state][0], title, marks[state][1]))
-            for step, title in titles.items()]  # fmt: skip
+    return [
+        (state := _state(sheet, step), Line(marks[state][0], title, marks[state][1])) for step, title in titles.items()
+    ]
 
 
 def _state(sheet: Json, step: str) -> str:

@@ -28,8 +28,10 @@ def zone_of(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name[:MAX_ZONE])
     except (KeyError, ValueError, OSError):
-        raise RequestRefused(Sentence("This gateway does not know the time zone %(zone)s.", zone=name),
-                             Sentence("Enter a name such as Europe/Brussels, or install the package tzdata.")) from None
+        raise RequestRefused(
+            Sentence("This gateway does not know the time zone %(zone)s.", zone=name),
+            Sentence("Enter a name such as Europe/Brussels, or install the package tzdata."),
+        ) from None
 
 
 @dataclass(frozen=True)

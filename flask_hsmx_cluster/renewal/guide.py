@@ -76,9 +76,15 @@ class Before:
     def of(cls, facts: GatewayFacts) -> Before:
         seen = facts.certificate
         return cls(
-            facts.node_id, facts.name, facts.boot, seen.fingerprint if seen else "", seen.names if seen else (),
-            seen.not_after if seen else 0, facts.firmware, facts.version,
-        )  # fmt: skip
+            facts.node_id,
+            facts.name,
+            facts.boot,
+            seen.fingerprint if seen else "",
+            seen.names if seen else (),
+            seen.not_after if seen else 0,
+            facts.firmware,
+            facts.version,
+        )
 
 
 @dataclass(frozen=True)
@@ -251,8 +257,11 @@ def checks(
     :param now: s since 1970.
     """
     if target is None:
-        yield Finding("renewal_unknown", Sentence("The other gateway's status is unknown."),
-                      Sentence("Check that it is running and reachable."))  # fmt: skip
+        yield Finding(
+            "renewal_unknown",
+            Sentence("The other gateway's status is unknown."),
+            Sentence("Check that it is running and reachable."),
+        )
     elif kind == "certificate":
         yield from _check_certificate(target, before, now)
     else:
@@ -262,34 +271,51 @@ def checks(
 def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: float) -> Iterator[Finding]:
     name, seen = target.name, target.certificate
     if not target.https:
-        yield Finding("renewal_unstated",
-                      Sentence("The certificate of %(name)s is unknown: its HTTPS port is not configured.",
-                               name=name),
-                      Sentence("Set HSMX_CLUSTER_HTTPS on %(name)s.", name=name))  # fmt: skip
+        yield Finding(
+            "renewal_unstated",
+            Sentence("The certificate of %(name)s is unknown: its HTTPS port is not configured.", name=name),
+            Sentence("Set HSMX_CLUSTER_HTTPS on %(name)s.", name=name),
+        )
     elif seen is None:
-        yield Finding("renewal_unseen",
-                      Sentence("%(name)s serves no certificate: %(problem)s.", name=name,
-                               problem=target.problem or Sentence("not checked yet")),
-                      Sentence("Check that the web server on %(name)s is running, and that the certificate matches "
-                               "its key.", name=name))  # fmt: skip
+        yield Finding(
+            "renewal_unseen",
+            Sentence(
+                "%(name)s serves no certificate: %(problem)s.",
+                name=name,
+                problem=target.problem or Sentence("not checked yet"),
+            ),
+            Sentence(
+                "Check that the web server on %(name)s is running, and that the certificate matches its key.", name=name
+            ),
+        )
     elif (validity := seen.validity(now)) != "valid":
-        text = (Sentence("The certificate of %(name)s has expired.", name=name) if validity == "expired"
-                else Sentence("The certificate of %(name)s is not valid yet.", name=name))
-        yield Finding("renewal_invalid", text,
-                      Sentence("Install a valid certificate on %(name)s and reboot it. Also check its clock.",
-                               name=name))  # fmt: skip
+        text = (
+            Sentence("The certificate of %(name)s has expired.", name=name)
+            if validity == "expired"
+            else Sentence("The certificate of %(name)s is not valid yet.", name=name)
+        )
+        yield Finding(
+            "renewal_invalid",
+            text,
+            Sentence("Install a valid certificate on %(name)s and reboot it. Also check its clock.", name=name),
+        )
     else:
         former = next((gateway.names for gateway in before if gateway.node_id == target.node_id), ())
         if lost := [host for host in former if host not in seen.names]:
             names = ", ".join(lost)
-            yield Finding("renewal_names",
-                          Sentence("The certificate of %(name)s no longer covers %(names)s.", name=name, names=names),
-                          Sentence("If that is not intended, request a certificate with the previous names."),
-                          blocking=False)  # fmt: skip
+            yield Finding(
+                "renewal_names",
+                Sentence("The certificate of %(name)s no longer covers %(names)s.", name=name, names=names),
+                Sentence("If that is not intended, request a certificate with the previous names."),
+                blocking=False,
+            )
         if seen.severity(now) is not None:
-            yield Finding("renewal_soon",
-                          expires(name, seen.days_left(now)),
-                          Sentence("Check that the new certificate is installed."), blocking=False)  # fmt: skip
+            yield Finding(
+                "renewal_soon",
+                expires(name, seen.days_left(now)),
+                Sentence("Check that the new certificate is installed."),
+                blocking=False,
+            )
 
 
 def expires(name: str, days: int) -> str:
@@ -304,10 +330,18 @@ def expires(name: str, days: int) -> str:
 def _check_versions(target: GatewayFacts, other: GatewayFacts) -> Iterator[Finding]:
     common = min(target.protocol, other.protocol)
     if common < max(target.protocol_least, other.protocol_least):
-        yield Finding("renewal_protocol",
-                      Sentence("The gateways' versions are incompatible: %(name)s supports protocol "
-                               "%(protocol_least)s to %(protocol)s, %(other)s %(other_protocol_least)s to "
-                               "%(other_protocol)s.", name=target.name, protocol_least=target.protocol_least,
-                               protocol=target.protocol, other=other.name, other_protocol_least=other.protocol_least,
-                               other_protocol=other.protocol),
-                      Sentence("Install an intermediate version first."))  # fmt: skip
+        yield Finding(
+            "renewal_protocol",
+            Sentence(
+                "The gateways' versions are incompatible: %(name)s supports protocol "
+                "%(protocol_least)s to %(protocol)s, %(other)s %(other_protocol_least)s to "
+                "%(other_protocol)s.",
+                name=target.name,
+                protocol_least=target.protocol_least,
+                protocol=target.protocol,
+                other=other.name,
+                other_protocol_least=other.protocol_least,
+                other_protocol=other.protocol,
+            ),
+            Sentence("Install an intermediate version first."),
+        )

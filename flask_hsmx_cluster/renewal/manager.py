@@ -38,8 +38,9 @@ TITLES: dict[Kind, str] = {
 }
 #: Key prefixes of replication alarms about tables. They are shown during an upgrade.
 _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "table_", "column_")
-_REMEDY = Sentence("Renew it on the passive gateway first. The page Certificates and upgrades guides you through the "
-                   "steps.")
+_REMEDY = Sentence(
+    "Renew it on the passive gateway first. The page Certificates and upgrades guides you through the steps."
+)
 JOB = "certificates"
 #: The certificate probe is killed after this time, s. Its own timeout is shorter.
 PROBE_TIMEOUT_S = 8.0
@@ -66,13 +67,18 @@ def fetch_certificate(where: str) -> Certificate:
     try:  # start no process for a closed port
         socket.create_connection((host, int(port)), CONNECT_S).close()
     except OSError as error:
-        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)", why=cause_of(error),
-                                      where=where)) from None
+        raise RequestRefused(
+            Sentence("nothing answers on %(where)s (%(why)s)", why=cause_of(error), where=where)
+        ) from None
     try:
         done = subprocess.run(
-            [*BARE, *worker.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
-            input=json.dumps({"host": host, "port": int(port)}).encode(), check=False, start_new_session=True,
-        )  # fmt: skip
+            [*BARE, *worker.command("flask_hsmx_cluster.renewal")],
+            capture_output=True,
+            timeout=PROBE_TIMEOUT_S,
+            input=json.dumps({"host": host, "port": int(port)}).encode(),
+            check=False,
+            start_new_session=True,
+        )
         found = parse_message(done.stdout)
         if "problem" in found:
             raise RequestRefused(str(found["problem"])[:120])
@@ -104,9 +110,12 @@ def alarms(own: GatewayFacts, peer: GatewayFacts | None, unseen: str, now: float
         if facts is not None and seen is not None and (severity := seen.severity(now)) is not None:
             yield Alarm(key, severity, _expiry(facts.name, seen, now), _REMEDY)
     if unseen:
-        yield Alarm("certificate_unseen", "warning",
-                    Sentence("%(name)s serves no certificate: %(problem)s.", name=own.name, problem=unseen),
-                    Sentence("Check that its web server is running, and that HSMX_CLUSTER_HTTPS has the right port."))
+        yield Alarm(
+            "certificate_unseen",
+            "warning",
+            Sentence("%(name)s serves no certificate: %(problem)s.", name=own.name, problem=unseen),
+            Sentence("Check that its web server is running, and that HSMX_CLUSTER_HTTPS has the right port."),
+        )
 
 
 def _expiry(name: str, seen: Certificate, now: float) -> str:
@@ -118,9 +127,15 @@ def _expiry(name: str, seen: Certificate, now: float) -> str:
 
 
 def status(
-    guide: Guide | None, found: GuideProgress | None, checks: Iterable[Finding], facts: Mapping[str, GatewayFacts],
-    ages: Mapping[str, float], active: str | None, own: str, now: float,
-) -> Json:  # fmt: skip
+    guide: Guide | None,
+    found: GuideProgress | None,
+    checks: Iterable[Finding],
+    facts: Mapping[str, GatewayFacts],
+    ages: Mapping[str, float],
+    active: str | None,
+    own: str,
+    now: float,
+) -> Json:
     """Return the answer to the verb ``renewal``.
 
     :param found: how far it is; None: none is under way.
@@ -177,12 +192,16 @@ def _now(facts: GatewayFacts | None, since: float | None, now: float) -> Json:
         "problem": facts.problem,
         "certificate": None
         if seen is None
-        else {**seen.as_dict(), "days_left": seen.days_left(now), "validity": seen.validity(now),
-              "severity": seen.severity(now)},
+        else {
+            **seen.as_dict(),
+            "days_left": seen.days_left(now),
+            "validity": seen.validity(now),
+            "severity": seen.severity(now),
+        },
         "firmware": facts.firmware,
         "version": facts.version,
         "protocol": facts.protocol,
-    }  # fmt: skip
+    }
 
 
 class RenewalManager(Manager):
@@ -194,12 +213,14 @@ class RenewalManager(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, data_alarms: Callable[[], Iterable[Alarm]],
-        soon: Callable[[str], None], see: Callable[[str], Certificate] = fetch_certificate,
-    ) -> None:  # fmt: skip
-        self._cluster, self._rpc, self._data_alarms, self._soon, self._see = (
-            cluster, rpc, data_alarms, soon, see
-        )  # fmt: skip
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        data_alarms: Callable[[], Iterable[Alarm]],
+        soon: Callable[[str], None],
+        see: Callable[[str], Certificate] = fetch_certificate,
+    ) -> None:
+        self._cluster, self._rpc, self._data_alarms, self._soon, self._see = (cluster, rpc, data_alarms, soon, see)
         self._looking, self._guiding = threading.Lock(), threading.RLock()
         self._boot = machine_boot_id()
         self._certificate: Certificate | None = None
@@ -251,17 +272,28 @@ class RenewalManager(Manager):
                 self._unseen_since = boot_time_s()
             self._certificate, self._problem, self._looked_at = seen, problem, boot_time_s()
         if seen is not None and before is not None and seen.fingerprint != before.fingerprint:
-            self._cluster.store.record("certificate", "info", Sentence("This gateway serves a new certificate."),
-                                       [before.fingerprint, seen.fingerprint])
+            self._cluster.store.record(
+                "certificate",
+                "info",
+                Sentence("This gateway serves a new certificate."),
+                [before.fingerprint, seen.fingerprint],
+            )
 
     def own(self) -> GatewayFacts:
         """Return this gateway's present facts."""
         config, heads = self._cluster.config, self._cluster.heads()
         return GatewayFacts(
-            self._cluster.node_id, config.node_name, self._boot, bool(config.https), self._certificate, self._problem,
-            config.firmware_version, __version__, PROTOCOL,
+            self._cluster.node_id,
+            config.node_name,
+            self._boot,
+            bool(config.https),
+            self._certificate,
+            self._problem,
+            config.firmware_version,
+            __version__,
+            PROTOCOL,
             max(MIN_PROTOCOL, heads.applied.settings.protocol if heads else 0),
-        )  # fmt: skip
+        )
 
     # -- the peer -----------------------------------------------------------------------------------------------
 
@@ -293,8 +325,10 @@ class RenewalManager(Manager):
             facts = GatewayFacts.from_dict(report["facts"])
             guide = None if report["guide"] is None else Guide.from_dict(report["guide"])
         except (KeyError, ValueError):
-            raise RequestRefused(Sentence("The other gateway's report on its certificate and version cannot be read."),
-                                 Sentence("Install the same version on both gateways.")) from None  # fmt: skip
+            raise RequestRefused(
+                Sentence("The other gateway's report on its certificate and version cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
         if facts.node_id != self._peer():
             raise RequestRefused(Sentence("A gateway that is not in this cluster reported its certificate."))
         self._peer_report = facts, boot_time_s()
@@ -344,22 +378,29 @@ class RenewalManager(Manager):
         self._cluster.require_heads()
         with self._guiding:
             if self.under_way() is not None:
-                raise RequestRefused(Sentence("A renewal is already in progress."),
-                                     Sentence("Continue it, or end it first."))
+                raise RequestRefused(
+                    Sentence("A renewal is already in progress."), Sentence("Continue it, or end it first.")
+                )
         self._look()
         theirs, own = self._ask(looks=True), self.own()
         if kind == "certificate" and (unstated := [gateway.name for gateway in (own, theirs) if not gateway.https]):
-            raise RequestRefused(Sentence("The HTTPS port is not configured on %(gateways)s, so the certificate is "
-                                          "unknown.", gateways=", ".join(unstated)),
-                                 Sentence("Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents."))
+            raise RequestRefused(
+                Sentence(
+                    "The HTTPS port is not configured on %(gateways)s, so the certificate is unknown.",
+                    gateways=", ".join(unstated),
+                ),
+                Sentence("Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents."),
+            )
         active = self._active()
         if active is None:
             raise RequestRefused(Sentence("No gateway is active."), Sentence("See the cluster's status page."))
         first, second = (theirs, own) if active == own.node_id else (own, theirs)
         with self._guiding:
             if self.under_way() is not None:
-                raise RequestRefused(Sentence("A renewal has just been started on the other gateway."),
-                                     Sentence("Continue that renewal."))
+                raise RequestRefused(
+                    Sentence("A renewal has just been started on the other gateway."),
+                    Sentence("Continue that renewal."),
+                )
             former = self._guide()
             number = former.number + 1 if former else 1
             began_at = wall_time("seconds")
@@ -402,10 +443,12 @@ class RenewalManager(Manager):
             target = None
         refused = next((finding for finding in self._checks(guide, target, self.own()) if finding.blocking), None)
         if refused is not None:
-            raise RequestRefused(Sentence("%(title)s in progress: %(text)s Nothing was changed.",
-                                          title=TITLES[guide.kind], text=refused.text),
-                                 Sentence("%(remedy)s Or end the renewal on the page Certificates and upgrades.",
-                                          remedy=refused.remedy))
+            raise RequestRefused(
+                Sentence(
+                    "%(title)s in progress: %(text)s Nothing was changed.", title=TITLES[guide.kind], text=refused.text
+                ),
+                Sentence("%(remedy)s Or end the renewal on the page Certificates and upgrades.", remedy=refused.remedy),
+            )
 
     def _checks(self, guide: Guide, target: GatewayFacts | None, other: GatewayFacts) -> list[Finding]:
         found = list(guides.checks(guide.kind, target, other, guide.before, time.time()))

@@ -55,8 +55,7 @@ def look(host: str, port: int) -> Certificate:
     except ssl.SSLError as error:
         raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))) from None
     except OSError as error:
-        raise NotSeen(Sentence("%(where)s is not reachable: %(why)s",
-                               where=where, why=cause_of(error))) from None
+        raise NotSeen(Sentence("%(where)s is not reachable: %(why)s", where=where, why=cause_of(error))) from None
     if not content:
         raise NotSeen(Sentence("%(where)s sends no certificate", where=where))
     return parse(content)
@@ -67,9 +66,12 @@ def parse(content: bytes) -> Certificate:
     try:
         found = x509.load_der_x509_certificate(content)
         return Certificate(
-            hashlib.sha256(content).hexdigest(), _names(found), _clean(found.issuer.rfc4514_string()),
-            int(found.not_valid_before_utc.timestamp()), int(found.not_valid_after_utc.timestamp()),
-        )  # fmt: skip
+            hashlib.sha256(content).hexdigest(),
+            _names(found),
+            _clean(found.issuer.rfc4514_string()),
+            int(found.not_valid_before_utc.timestamp()),
+            int(found.not_valid_after_utc.timestamp()),
+        )
     except _UNREADABLE:
         raise NotSeen(Sentence("the certificate cannot be read")) from None
 

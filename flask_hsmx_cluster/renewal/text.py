@@ -76,8 +76,9 @@ def title(kind: str) -> str:
 def purpose(kind: str) -> str:
     """Return the explanation of a kind of renewal."""
     return {
-        "certificate": _("Each gateway has its own SSL certificate. Certificates are never copied to the other "
-                         "gateway."),
+        "certificate": _(
+            "Each gateway has its own SSL certificate. Certificates are never copied to the other gateway."
+        ),
         "firmware": _("Each gateway is upgraded and rebooted separately."),
         "extension": _("Upgrades only the extension, if the firmware allows that."),
     }[kind]
@@ -119,34 +120,48 @@ def _step(renewal: Json, step: Json) -> StepWords:
 def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
     """Return title and text of a step."""
     if key == "reboot":
-        return _("Reboot %(name)s", name=name), _("%(other)s serves the guests meanwhile. If it fails while %(name)s "
-                                                  "reboots, guests are offline, so choose a quiet time.", other=other,
-                                                  name=name)  # fmt: skip
+        return _("Reboot %(name)s", name=name), _(
+            "%(other)s serves the guests meanwhile. If it fails while %(name)s "
+            "reboots, guests are offline, so choose a quiet time.",
+            other=other,
+            name=name,
+        )
     if key == "failover":
-        return _("Fail over to %(name)s", name=name), _("%(name)s takes over the virtual IPs, and %(other)s becomes "
-                                                        "passive. Guests notice at most a brief pause.", name=name,
-                                                        other=other)  # fmt: skip
+        return _("Fail over to %(name)s", name=name), _(
+            "%(name)s takes over the virtual IPs, and %(other)s becomes passive. Guests notice at most a brief pause.",
+            name=name,
+            other=other,
+        )
     install = {
         "certificate": (
             _("Install the new certificate on %(name)s", name=name),
-            _("Use the certificate page of %(name)s. %(other)s has its own page and is renewed later.",
-              name=name, other=other),
+            _(
+                "Use the certificate page of %(name)s. %(other)s has its own page and is renewed later.",
+                name=name,
+                other=other,
+            ),
         ),
         "firmware": (
             _("Install the new firmware on %(name)s", name=name),
-            _("Install it on %(name)s only. If it changes the database, migrate both gateways as its release notes "
-              "describe, %(name)s first.", name=name),
+            _(
+                "Install it on %(name)s only. If it changes the database, migrate both gateways as its release notes "
+                "describe, %(name)s first.",
+                name=name,
+            ),
         ),
         "extension": (
             _("Install the new extension on %(name)s", name=name),
             _("Install it on %(name)s only, then restart its agent and web app.", name=name),
         ),
-    }  # fmt: skip
+    }
     seen = {
         "certificate": (
             _("%(name)s serves the new certificate", name=name),
-            _("The certificate is read from the HTTPS port of %(name)s every few seconds. Wait until this step is "
-              "marked as done.", name=name),
+            _(
+                "The certificate is read from the HTTPS port of %(name)s every few seconds. Wait until this step is "
+                "marked as done.",
+                name=name,
+            ),
         ),
         "firmware": (_("%(name)s runs the new firmware", name=name), _("Wait until this step is marked as done.")),
         "extension": (_("%(name)s runs the new version", name=name), _("Wait until this step is marked as done.")),
@@ -158,19 +173,27 @@ def _note(renewal: Json, step: Json) -> str:
     name, note = step["name"], step["note"]
     if note == "same":
         if renewal["kind"] == "certificate":
-            return _("%(name)s was rebooted but still serves the old certificate. Install the new one, then reboot.",
-                     name=name)  # fmt: skip
+            return _(
+                "%(name)s was rebooted but still serves the old certificate. Install the new one, then reboot.",
+                name=name,
+            )
         return _("%(name)s was rebooted but still runs the old version. Install the new one, then reboot.", name=name)
     if note == "unseen":
         why = next((facts.get("problem", "") for facts in renewal["gateways"] if facts["node"] == step["node"]), "")
-        return _("%(name)s serves no certificate: %(why)s. Check its web server, and that the certificate matches its "
-                 "key.", name=name, why=why)  # fmt: skip
+        return _(
+            "%(name)s serves no certificate: %(why)s. Check its web server, and that the certificate matches its key.",
+            name=name,
+            why=why,
+        )
     return {
         "": "",
         "expired": _("%(name)s serves an expired certificate. Install a valid one, then reboot.", name=name),
-        "not_yet": _("%(name)s serves a certificate that is not valid yet. Check its clock, or install another "
-                     "certificate and reboot.", name=name),
-    }[note]  # fmt: skip
+        "not_yet": _(
+            "%(name)s serves a certificate that is not valid yet. Check its clock, or install another "
+            "certificate and reboot.",
+            name=name,
+        ),
+    }[note]
 
 
 def lines(renewal: Json) -> Iterator[TableRow]:
@@ -181,8 +204,10 @@ def lines(renewal: Json) -> Iterator[TableRow]:
         return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in both))
 
     def certificate_row(label: str, key: str, show: Callable[[Any], str], code: bool = False) -> TableRow:
-        return row(label, lambda gateway: (
-            Cell(show(gateway["certificate"][key]), code=code) if gateway["certificate"] else Cell("–")))  # fmt: skip
+        return row(
+            label,
+            lambda gateway: Cell(show(gateway["certificate"][key]), code=code) if gateway["certificate"] else Cell("–"),
+        )
 
     yield row(_("Role"), lambda gateway: Cell(words.role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
     if renewal["kind"] in (None, "certificate"):
@@ -192,9 +217,13 @@ def lines(renewal: Json) -> Iterator[TableRow]:
         yield certificate_row(_("Issued by"), "issuer", str)
         yield certificate_row(_("Fingerprint (SHA-256)"), "fingerprint", grouped, code=True)
         if begun:
-            yield TableRow(_("Previous fingerprint"), tuple(
-                Cell(grouped(gateway["before"]["fingerprint"]) or "–", code=bool(gateway["before"]["fingerprint"]))
-                for gateway in both))  # fmt: skip
+            yield TableRow(
+                _("Previous fingerprint"),
+                tuple(
+                    Cell(grouped(gateway["before"]["fingerprint"]) or "–", code=bool(gateway["before"]["fingerprint"]))
+                    for gateway in both
+                ),
+            )
     if renewal["kind"] != "certificate":
         yield row(_("Firmware"), lambda gateway: _version(gateway, "firmware"))
         yield row(_("Extension"), lambda gateway: _version(gateway, "version"))
@@ -232,8 +261,11 @@ def protocols(renewal: Json) -> str:
     known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
     if renewal["kind"] == "certificate" or len(set(known)) < 2:
         return ""
-    return _("The gateways use protocol %(n)s for now. The features of protocol %(m)s are available once both are "
-             "upgraded.", n=min(known), m=max(known))  # fmt: skip
+    return _(
+        "The gateways use protocol %(n)s for now. The features of protocol %(m)s are available once both are upgraded.",
+        n=min(known),
+        m=max(known),
+    )
 
 
 def summary(renewal: Json) -> str:
@@ -242,4 +274,3 @@ def summary(renewal: Json) -> str:
         return ""
     now = next((step.title for step in steps(renewal) if step.state == "now"), headline(renewal)[1])
     return f"{title(renewal['kind'])}: {now}"
-

@@ -77,16 +77,22 @@ def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
         try:
             address = ip_address(text)
         except ValueError:
-            raise RequestRefused(Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
-                                 Sentence("Enter the addresses of the sync and backup links.")) from None
+            raise RequestRefused(
+                Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
+                Sentence("Enter the addresses of the sync and backup links."),
+            ) from None
         scoped = isinstance(address, IPv6Address) and (address.scope_id is not None or address.ipv4_mapped is not None)
         if scoped or address.is_unspecified or address.is_multicast or address == IPv4Address("255.255.255.255"):
-            raise RequestRefused(Sentence("%(address)s is not a unicast address.", address=address),
-                                 Sentence("Enter the addresses of the sync and backup links."))
+            raise RequestRefused(
+                Sentence("%(address)s is not a unicast address.", address=address),
+                Sentence("Enter the addresses of the sync and backup links."),
+            )
         found[address] = None
         if len(found) > MAX_ADDRESSES:
-            raise RequestRefused(Sentence("More than %(limit)s addresses were given.", limit=MAX_ADDRESSES),
-                                 Sentence("Enter the addresses of the sync and backup links."))
+            raise RequestRefused(
+                Sentence("More than %(limit)s addresses were given.", limit=MAX_ADDRESSES),
+                Sentence("Enter the addresses of the sync and backup links."),
+            )
     return tuple(found)
 
 
@@ -115,8 +121,10 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
     """
     allowed = checked_addresses(peer_addresses)
     if not allowed:
-        raise RequestRefused(Sentence("No address of the other gateway was given."),
-                             Sentence("Enter the addresses of the sync and backup links."))
+        raise RequestRefused(
+            Sentence("No address of the other gateway was given."),
+            Sentence("Enter the addresses of the sync and backup links."),
+        )
     if password:
         set_password(connection, PEER_ROLE, password)
     write_access(connection, allowed)
@@ -162,14 +170,18 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
         changed = new != old
         if changed:
             if not block and (wrong := _error(connection)):
-                raise RequestRefused(Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
-                                     Sentence("Correct the file and try again."))
+                raise RequestRefused(
+                    Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
+                    Sentence("Correct the file and try again."),
+                )
             write_file(connection, path, new)
         if wrong := _error(connection) or _difference(connection, rules):
             if changed:
                 write_file(connection, path, old)
-            raise DatabaseFailure(Sentence("PostgreSQL does not read pg_hba.conf as intended: %(wrong)s", wrong=wrong),
-                                  Sentence("Nothing was changed. Check the file."))
+            raise DatabaseFailure(
+                Sentence("PostgreSQL does not read pg_hba.conf as intended: %(wrong)s", wrong=wrong),
+                Sentence("Nothing was changed. Check the file."),
+            )
         reload_configuration(connection)
         return changed
     finally:
@@ -206,8 +218,9 @@ def _hba(connection: Connection) -> tuple[str, bytes]:
     path = str(fetch_one(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
-        raise RequestRefused(Sentence("%(path)s does not exist.", path=path),
-                             Sentence("Check the PostgreSQL setting hba_file."))
+        raise RequestRefused(
+            Sentence("%(path)s does not exist.", path=path), Sentence("Check the PostgreSQL setting hba_file.")
+        )
     return path, content
 
 
@@ -220,16 +233,19 @@ def _split(content: bytes) -> tuple[list[bytes], bytes]:
     if len(begins) != 1 or len(ends) != 1 or ends < begins or any(line.strip() for line in lines[: begins[0]]):
         raise RequestRefused(
             Sentence("The cluster's block in pg_hba.conf has been edited."),
-            Sentence("Remove the two lines that begin with '# hsmx_cluster:' and all lines between them. "
-                     "Then run `flask cluster database prepare` again."),
+            Sentence(
+                "Remove the two lines that begin with '# hsmx_cluster:' and all lines between them. "
+                "Then run `flask cluster database prepare` again."
+            ),
         )
-    return lines[begins[0]: ends[0] + 1], b"\n".join(lines[ends[0] + 1:])
+    return lines[begins[0] : ends[0] + 1], b"\n".join(lines[ends[0] + 1 :])
 
 
 def _error(connection: Connection) -> str:
     with failures(Sentence("pg_hba.conf cannot be checked")):
         row = connection.execute(
-            "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number").fetchone()
+            "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
+        ).fetchone()
     return Sentence("line %(number)s: %(error)s", number=row[0], error=row[1]) if row else ""
 
 
@@ -239,7 +255,9 @@ def _difference(connection: Connection, rules: Sequence[_Rule]) -> str:
     with failures(Sentence("pg_hba.conf cannot be checked")):
         rows = connection.execute(
             "SELECT type, database, user_name, coalesce(address, ''), auth_method FROM pg_hba_file_rules "
-            f"ORDER BY {order} LIMIT %s", (len(rules),)).fetchall()
+            f"ORDER BY {order} LIMIT %s",
+            (len(rules),),
+        ).fetchall()
     for rule, row in zip(rules, rows, strict=False):
         if row != (rule.kind, list(rule.databases), [rule.role], rule.address, rule.method):
             return Sentence("%(line)s was read as %(row)s", line=repr(rule.line()), row=f"{row!r:.200}")
@@ -265,8 +283,9 @@ def set_password(connection: Connection, role: str, password: str) -> None:
         connection.execute("SET LOCAL log_min_duration_statement = -1")
         connection.execute("SET LOCAL log_min_error_statement = 'panic'")
         verifier = connection.pgconn.encrypt_password(password.encode(), role.encode(), b"scram-sha-256")
-        connection.execute(sql.SQL("ALTER ROLE {} PASSWORD {}").format(
-            sql.Identifier(role), sql.Literal(verifier.decode())))
+        connection.execute(
+            sql.SQL("ALTER ROLE {} PASSWORD {}").format(sql.Identifier(role), sql.Literal(verifier.decode()))
+        )
 
 
 def grant_shared(connection: Connection) -> None:
@@ -280,8 +299,10 @@ def grant_shared(connection: Connection) -> None:
         connection.execute(sql.SQL("DROP OWNED BY {}").format(peer))
         _grant_connect(connection, PEER_ROLE)
         tables = shared_tables(connection, PUBLICATIONS).values()
-        rights = [(sql.SQL("SELECT ({})" if table.local else "SELECT").format(identifiers(table.columns)),
-                   table.identifier) for table in tables]
+        rights = [
+            (sql.SQL("SELECT ({})" if table.local else "SELECT").format(identifiers(table.columns)), table.identifier)
+            for table in tables
+        ]
         if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
             rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _PEER_GRANTS.items()]
         for right, table in rights:
@@ -294,8 +315,11 @@ def grant_shared(connection: Connection) -> None:
 
 def _grant_connect(connection: Connection, role: str) -> None:
     """Grant CONNECT explicitly, since the host may revoke it from PUBLIC."""
-    connection.execute(sql.SQL("GRANT CONNECT ON DATABASE {} TO {}").format(
-        sql.Identifier(connection.info.dbname), sql.Identifier(role)))
+    connection.execute(
+        sql.SQL("GRANT CONNECT ON DATABASE {} TO {}").format(
+            sql.Identifier(connection.info.dbname), sql.Identifier(role)
+        )
+    )
 
 
 def give_to_apply_role(connection: Connection, subscription: str) -> None:
@@ -351,21 +375,36 @@ def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, 
     """
     found = checked_addresses(addresses)
     return make_conninfo(
-        host=",".join(map(str, found)), port=port, dbname=database, user=PEER_ROLE, password=password,
+        host=",".join(map(str, found)),
+        port=port,
+        dbname=database,
+        user=PEER_ROLE,
+        password=password,
         # Subscriptions ignore connect_timeout. Without tcp_user_timeout, a dead link blocks them for minutes.
-        connect_timeout=CONNECT_TIMEOUT_S, tcp_user_timeout=CONNECT_TIMEOUT_S * 1000,
+        connect_timeout=CONNECT_TIMEOUT_S,
+        tcp_user_timeout=CONNECT_TIMEOUT_S * 1000,
         # A waiting client sends nothing, so only keepalives detect that the peer has lost power.
-        keepalives_idle=5, keepalives_interval=1, keepalives_count=3,
-        sslmode="verify-ca", sslrootcert=certificate, channel_binding="require",
-        sslcert=_NO_FILE, sslkey=_NO_FILE, sslcrl=_NO_FILE, passfile=_NO_FILE, gssencmode="disable",
+        keepalives_idle=5,
+        keepalives_interval=1,
+        keepalives_count=3,
+        sslmode="verify-ca",
+        sslrootcert=certificate,
+        channel_binding="require",
+        sslcert=_NO_FILE,
+        sslkey=_NO_FILE,
+        sslcrl=_NO_FILE,
+        passfile=_NO_FILE,
+        gssencmode="disable",
     )
 
 
 #: The peer's privileges on the cluster's tables.
 _PEER_GRANTS = {
-    "dirty_key": "SELECT, DELETE", "followed": "SELECT", "life": "SELECT, UPDATE (follower_lsn)",
+    "dirty_key": "SELECT, DELETE",
+    "followed": "SELECT",
+    "life": "SELECT, UPDATE (follower_lsn)",
     "quarantine": "SELECT",
-}  # fmt: skip
+}
 #: Privileges that the peer needs to reference tables and compare their keys.
 _PEER_USAGE = b"""
     WITH type AS (SELECT * FROM pg_type WHERE oid = ANY(%(types)s::regtype[])
@@ -399,6 +438,7 @@ def _one_certificate(pem: str) -> bytes:
             raise ValueError("too large")
         (certificate,) = x509.load_pem_x509_certificates(pem.encode())
     except ValueError:
-        raise RequestRefused(Sentence("The other gateway's certificate cannot be read."),
-                             Sentence("Pair the gateways again.")) from None
+        raise RequestRefused(
+            Sentence("The other gateway's certificate cannot be read."), Sentence("Pair the gateways again.")
+        ) from None
     return certificate.public_bytes(Encoding.PEM)

@@ -29,8 +29,10 @@ GONE_S = 3.0
 CALM_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
 WHY_INTERVAL_S = 3.0
-_AFTER_UPGRADE = Sentence("Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
-                          "gateways share are still replicated.")
+_AFTER_UPGRADE = Sentence(
+    "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
+    "gateways share are still replicated."
+)
 
 
 class ApplyWatch:
@@ -142,16 +144,23 @@ class DataChecks:
         """Process the peer's scope and alarms."""
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
-        self._differ = None if found is None else Alarm("scopes_differ", "critical", found.text,
-                                                        joined([self._older(), _AFTER_UPGRADE]))
+        self._differ = (
+            None
+            if found is None
+            else Alarm("scopes_differ", "critical", found.text, joined([self._older(), _AFTER_UPGRADE]))
+        )
         self.take_peer_alarms(facts["alarms"])
 
     def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
         """Record the peer's alarms."""
         _own, peer = self._names()
         self._peer_alarms = [
-            Alarm(f"peer_{alarm['key']}", alarm["severity"],
-                  Sentence("%(peer)s reports: %(text)s", peer=peer, text=alarm["text"]), alarm["remedy"])
+            Alarm(
+                f"peer_{alarm['key']}",
+                alarm["severity"],
+                Sentence("%(peer)s reports: %(text)s", peer=peer, text=alarm["text"]),
+                alarm["remedy"],
+            )
             for alarm in alarms
         ]
 
@@ -179,8 +188,11 @@ class DataChecks:
 
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
-        return [alarm.as_dict() for alarm in self.registry.raised()
-                if not alarm.key.startswith("peer_") and alarm.key != "scopes_differ"][:8]  # fmt: skip
+        return [
+            alarm.as_dict()
+            for alarm in self.registry.raised()
+            if not alarm.key.startswith("peer_") and alarm.key != "scopes_differ"
+        ][:8]
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
@@ -191,20 +203,25 @@ class DataChecks:
     def _present(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
         own, peer = self._names()
         if problem:
-            yield Alarm("data_problem", "critical",
-                        Sentence("The data of %(own)s is not replicated: %(problem)s", own=own, problem=problem[0]),
-                        problem[1])
+            yield Alarm(
+                "data_problem",
+                "critical",
+                Sentence("The data of %(own)s is not replicated: %(problem)s", own=own, problem=problem[0]),
+                problem[1],
+            )
             return
         role = self._cluster.role()
         findings = self._shown.get("checks", {}).get("findings", [])
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
             yield Alarm(
-                "not_following", "critical",
-                Sentence("%(own)s does not replicate from %(peer)s: %(error)s", own=own, peer=peer,
-                         error=self._trouble.error),
-                self._trouble.remedy or Sentence("The gateway retries automatically. Check that PostgreSQL is running "
-                                                 "on both gateways."),
+                "not_following",
+                "critical",
+                Sentence(
+                    "%(own)s does not replicate from %(peer)s: %(error)s", own=own, peer=peer, error=self._trouble.error
+                ),
+                self._trouble.remedy
+                or Sentence("The gateway retries automatically. Check that PostgreSQL is running on both gateways."),
             )
         if self._watch.stopped:
             yield self._stopped(own, peer, findings)
@@ -216,23 +233,42 @@ class DataChecks:
     def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
         if not self._watch.failing:
-            return Alarm("apply_stopped", "critical",
-                         Sentence("%(own)s receives no changes from %(peer)s: PostgreSQL's replication worker is not "
-                                  "running.", own=own, peer=peer),
-                         Sentence("Check that PostgreSQL is running on %(peer)s, then check the cables of the sync and "
-                                  "backup links. %(peer)s keeps the changes in the meantime.", peer=peer))
+            return Alarm(
+                "apply_stopped",
+                "critical",
+                Sentence(
+                    "%(own)s receives no changes from %(peer)s: PostgreSQL's replication worker is not running.",
+                    own=own,
+                    peer=peer,
+                ),
+                Sentence(
+                    "Check that PostgreSQL is running on %(peer)s, then check the cables of the sync and "
+                    "backup links. %(peer)s keeps the changes in the meantime.",
+                    peer=peer,
+                ),
+            )
         words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
-        text = joined([
-            Sentence("%(own)s cannot store the changes from %(peer)s and is falling behind. %(peer)s keeps them in the "
-                     "meantime.", own=own, peer=peer),
-            Sentence("PostgreSQL reports: %(detail)s.", detail=words) if words else "",
-            because[0]["text"] if because else "",
-        ])  # fmt: skip
+        text = joined(
+            [
+                Sentence(
+                    "%(own)s cannot store the changes from %(peer)s and is falling behind. %(peer)s keeps them in the "
+                    "meantime.",
+                    own=own,
+                    peer=peer,
+                ),
+                Sentence("PostgreSQL reports: %(detail)s.", detail=words) if words else "",
+                because[0]["text"] if because else "",
+            ]
+        )
         remedy = because[0]["remedy"] if because else remedy
-        return Alarm("apply_stopped", "critical", text,
-                     remedy or Sentence("Check the latest ERROR in the PostgreSQL log on %(own)s.", own=own))
+        return Alarm(
+            "apply_stopped",
+            "critical",
+            text,
+            remedy or Sentence("Check the latest ERROR in the PostgreSQL log on %(own)s.", own=own),
+        )
 
     def _names(self) -> tuple[str, str]:
         cluster = self._cluster
@@ -246,11 +282,20 @@ class DataChecks:
         facts, own = self._cluster.store.peer(), self._cluster.config.firmware_version
         peer = facts.firmware if facts else ""
         if not peer or peer == own:
-            return Sentence("Both gateways run firmware %(own)s. One is configured differently, or its agent still "
-                            "runs the previous firmware.", own=own)
+            return Sentence(
+                "Both gateways run firmware %(own)s. One is configured differently, or its agent still "
+                "runs the previous firmware.",
+                own=own,
+            )
         older = own_name if _version(own) < _version(peer) else peer_name
-        return Sentence("Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
-                        older=older, own_name=own_name, own=own, peer_name=peer_name, peer=peer)
+        return Sentence(
+            "Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
+            older=older,
+            own_name=own_name,
+            own=own,
+            peer_name=peer_name,
+            peer=peer,
+        )
 
 
 def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:

@@ -93,7 +93,6 @@ WHERE pubname = ANY(%s) ORDER BY 1, 2
 """
 
 
-
 @dataclass(frozen=True)
 class Type:
     """A column's type.
@@ -257,10 +256,17 @@ class SharedTable(Relation):
         """The index that identifies a row on both gateways; None if only the whole row does."""
         declared = set(self.wanted.declared.key if self.wanted.declared else ())
         return min(
-            filter(self._identifies, self.indexes), default=None,
-            key=lambda index: (not index.immediate, not index.chosen, not index.primary, set(index.columns) != declared,
-                             len(index.columns), index.columns),
-        )  # fmt: skip
+            filter(self._identifies, self.indexes),
+            default=None,
+            key=lambda index: (
+                not index.immediate,
+                not index.chosen,
+                not index.primary,
+                set(index.columns) != declared,
+                len(index.columns),
+                index.columns,
+            ),
+        )
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -287,8 +293,12 @@ class SharedTable(Relation):
 
     def _identifies(self, index: Index) -> bool:
         fits = set(self.filtered_by) <= set(index.columns) <= set(self.columns)
-        return fits and index.plain and index.unique and all(
-            self.every[name].required and self.swapped(name) == name for name in index.columns)
+        return (
+            fits
+            and index.plain
+            and index.unique
+            and all(self.every[name].required and self.swapped(name) == name for name in index.columns)
+        )
 
 
 def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, SharedTable]:
@@ -311,9 +321,10 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
         columns = _read_columns(connection, [tree[0].oid for tree in trees.values()])
     return {
         (root.schema, root.name): SharedTable(
-            **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place])
+            **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place]
+        )
         for place, (root, *partitions) in trees.items()
-    }  # fmt: skip
+    }
 
 
 def published(connection: Connection, publications: Iterable[str], scope: Scope | None = None) -> list[Wanted]:
@@ -349,9 +360,14 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
         if here is None:
             raise SchemaMismatch(Sentence("The table %(remote)s is missing on this gateway.", remote=remote), remedy)
         if missing := [column for column in remote.columns if column not in here.columns]:
-            raise SchemaMismatch(Sentence("The table %(remote)s has no column %(missing)s on this gateway.",
-                                          remote=remote, missing=", ".join(missing)),
-                                 remedy)
+            raise SchemaMismatch(
+                Sentence(
+                    "The table %(remote)s has no column %(missing)s on this gateway.",
+                    remote=remote,
+                    missing=", ".join(missing),
+                ),
+                remedy,
+            )
     return found
 
 
@@ -360,9 +376,10 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
     rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
     types = {
         oid: Type(base, domain, operators, portable, oids, tuple(labels), tuple(incomparable))
-        for oid, base, domain, operators, portable, oids, labels, incomparable
-        in connection.execute(_TYPES, (list({row[1] for row in rows}),))
-    }  # fmt: skip
+        for oid, base, domain, operators, portable, oids, labels, incomparable in connection.execute(
+            _TYPES, (list({row[1] for row in rows}),)
+        )
+    }
     found: dict[int, dict[str, Column]] = defaultdict(dict)
     for table, type_oid, name, *facts in rows:
         found[table][name] = Column(types[type_oid], name, *facts)

@@ -136,8 +136,11 @@ def resync_recreated(connection: Connection, peer: Connection) -> list[str]:
     if not all(stream.enabled for stream in subscriptions.streams(connection)):
         return []  # a rejoin is under way, or to come
     names = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
-    return [Sentence("Recreated on the active gateway and copied again: %(tables)s",
-                     tables=", ".join(names))] if names else []
+    return (
+        [Sentence("Recreated on the active gateway and copied again: %(tables)s", tables=", ".join(names))]
+        if names
+        else []
+    )
 
 
 def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
@@ -166,8 +169,9 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
                 )
             )
             subscriptions.record_followed(connection, new)
-        done.append(Sentence("Newly shared and being copied: %(tables)s",
-                             tables=", ".join(table.name for table in new)))
+        done.append(
+            Sentence("Newly shared and being copied: %(tables)s", tables=", ".join(table.name for table in new))
+        )
     return done
 
 
@@ -192,11 +196,15 @@ def _being_copied(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
-                yield Finding("table_copying",
-                              Sentence("The new table %(name)s has not been copied yet. Its rows would be missing "
-                                       "after a failover.", name=".".join(name)),
-                              Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
-                              blocking=False)
+                yield Finding(
+                    "table_copying",
+                    Sentence(
+                        "The new table %(name)s has not been copied yet. Its rows would be missing after a failover.",
+                        name=".".join(name),
+                    ),
+                    Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
+                    blocking=False,
+                )
 
 
 def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
@@ -204,10 +212,15 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
     for table in declared.shared():
         found = present.find(table.schema, table.table)
         if found and (missing := [column for column in table.columns if column not in found.columns]):
-            yield Finding("column_missing",
-                          Sentence("The table %(name)s lacks these declared columns: %(missing)s.", name=table.name,
-                                   missing=", ".join(missing)),
-                          Sentence("Run the firmware's migration (for example: flask db upgrade)."))
+            yield Finding(
+                "column_missing",
+                Sentence(
+                    "The table %(name)s lacks these declared columns: %(missing)s.",
+                    name=table.name,
+                    missing=", ".join(missing),
+                ),
+                Sentence("Run the firmware's migration (for example: flask db upgrade)."),
+            )
 
 
 # Disk space --------------------------------------------------------------------------------------------------------
@@ -229,31 +242,46 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
     :param most: ``max_slot_wal_keep_size``, bytes.
     """
     if status == "lost":
-        return Finding("wal_kept",
-                       Sentence("The changes kept for %(peer_name)s exceeded the limit and were dropped.",
-                                peer_name=peer_name),
-                       Sentence("Bring %(peer_name)s back online. Its tables are then compared and resynced "
-                                "automatically.", peer_name=peer_name))
+        return Finding(
+            "wal_kept",
+            Sentence("The changes kept for %(peer_name)s exceeded the limit and were dropped.", peer_name=peer_name),
+            Sentence(
+                "Bring %(peer_name)s back online. Its tables are then compared and resynced automatically.",
+                peer_name=peer_name,
+            ),
+        )
     if left is None or most <= 0:
         return None
     used = 1 - max(0, left) / most
     if used < WAL_WARNING:
         return None
-    return Finding("wal_kept",
-                   Sentence("The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
-                            peer_name=peer_name, used=f"{used:.0%}", mb=most // 10 ** 6),
-                   Sentence("Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs "
-                            "a full resync.", peer_name=peer_name),
-                   blocking=used >= WAL_CRITICAL)
+    return Finding(
+        "wal_kept",
+        Sentence(
+            "The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
+            peer_name=peer_name,
+            used=f"{used:.0%}",
+            mb=most // 10**6,
+        ),
+        Sentence(
+            "Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs a full resync.",
+            peer_name=peer_name,
+        ),
+        blocking=used >= WAL_CRITICAL,
+    )
 
 
 def _disk(connection: Connection) -> Iterator[Finding]:
     found = table_checks.disk(connection)
     if found is not None and found[0] < max(MIN_DISK, DISK_PART * found[1]):
-        yield Finding("database_disk",
-                      Sentence("Only %(mb)s MB are free on the database's disk.", mb=found[0] // 10 ** 6),
-                      Sentence("Free some disk space: a full disk stops PostgreSQL. The WAL kept for an unreachable "
-                               "gateway is on the same disk."))
+        yield Finding(
+            "database_disk",
+            Sentence("Only %(mb)s MB are free on the database's disk.", mb=found[0] // 10**6),
+            Sentence(
+                "Free some disk space: a full disk stops PostgreSQL. The WAL kept for an unreachable "
+                "gateway is on the same disk."
+            ),
+        )
 
 
 # Why a worker ended --------------------------------------------------------------------------------------------------

@@ -18,12 +18,15 @@ def database() -> None:
     """Manage this gateway's PostgreSQL, the quarantine and archived data."""
 
 
-_dsn = click.option("--dsn",
-                    help="Superuser's connection string to the app's database. Default: the Unix socket, as the system "
-                         "user postgres.")
-_credentials = click.option("--credentials", type=click.Path(path_type=Path),
-                            help="File with the agent's password. Default: database.json in the state directory."
-                            )  # fmt: skip
+_dsn = click.option(
+    "--dsn",
+    help="Superuser's connection string to the app's database. Default: the Unix socket, as the system user postgres.",
+)
+_credentials = click.option(
+    "--credentials",
+    type=click.Path(path_type=Path),
+    help="File with the agent's password. Default: database.json in the state directory.",
+)
 
 
 def _stored(credentials: Path | None) -> Path:
@@ -35,9 +38,7 @@ def _stored(credentials: Path | None) -> Path:
 @click.option("--listen", multiple=True, metavar="ADDRESS", help="This gateway's address on the sync or backup link.")
 @_credentials
 @click.option("--check", is_flag=True, help="Only report what is missing.")
-def prepare(
-    dsn: str | None, listen: tuple[str, ...], credentials: Path | None, check: bool, as_json: bool
-) -> None:
+def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, check: bool, as_json: bool) -> None:
     """Prepare PostgreSQL for replication.
 
     Run this once on each gateway. It lists the changes that it makes.

@@ -55,9 +55,11 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
         with closing(connect(dsn, "flask cluster database")) as connection:
             if node_id := schema.node_id(connection):
                 if not force:
-                    raise RequestRefused("This gateway's database still belongs to a cluster.",
-                                         "Run `flask cluster leave` while the agent is running. If the agent can no "
-                                         "longer run, use `flask cluster database unprepare --force`.")
+                    raise RequestRefused(
+                        "This gateway's database still belongs to a cluster.",
+                        "Run `flask cluster leave` while the agent is running. If the agent can no "
+                        "longer run, use `flask cluster database unprepare --force`.",
+                    )
                 with closing(Replicator()) as replicator:
                     replicator.forget(dsn, node_id)
             done = unprepare_server(connection)
@@ -104,8 +106,9 @@ def _as_superuser() -> Iterator[None]:
     try:
         user = pwd.getpwnam(SUPERUSER)
     except KeyError:
-        raise ConfigError(f"This system has no user {SUPERUSER}.",
-                          "Pass a superuser's connection string with --dsn.") from None
+        raise ConfigError(
+            f"This system has no user {SUPERUSER}.", "Pass a superuser's connection string with --dsn."
+        ) from None
     os.seteuid(user.pw_uid)
     try:
         yield

@@ -128,7 +128,10 @@ class FlushControl:
     """
 
     def __init__(
-        self, open_own: Callable[[], Connection], open_peer: Callable[[], Connection], slots: Callable[[], list[str]],
+        self,
+        open_own: Callable[[], Connection],
+        open_peer: Callable[[], Connection],
+        slots: Callable[[], list[str]],
         peer_id: Callable[[], str],
     ) -> None:
         self._open_own, self._open_peer, self._slots, self._peer_id = open_own, open_peer, slots, peer_id
@@ -146,8 +149,11 @@ class FlushControl:
 
     def _run(self) -> None:
         try:
-            with failures(Sentence("The other gateway's commit mode cannot be "
-                                   "read")), self._open_own() as own, self._open_peer() as peer:
+            with (
+                failures(Sentence("The other gateway's commit mode cannot be read")),
+                self._open_own() as own,
+                self._open_peer() as peer,
+            ):
                 if self._may_follow(own, peer):
                     self._keep(own, peer)
         except ClusterError as error:
@@ -157,8 +163,10 @@ class FlushControl:
         """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
         timelines.begin(own)
         streams, begun = subscriptions.streams(own), timelines.numbered(peer)
-        reasons = [timelines.went_back(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
-                   for stream in streams]
+        reasons = [
+            timelines.went_back(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
+            for stream in streams
+        ]
         there, here = next(filter(None, reasons), ""), timelines.followed_older(own, peer)
         if there:
             self._parted.failed(f"The active gateway went back in time: {there}")
@@ -210,8 +218,11 @@ def flush_each_commit(own: Connection, on: bool) -> None:
     """Let the apply worker flush each commit from its next transaction on, or none; flush what it has applied."""
     with own.transaction():
         own.execute(f"SET LOCAL synchronous_commit = {'local' if on else 'off'}".encode())
-        own.execute(sql.SQL("ALTER SUBSCRIPTION {} SET (synchronous_commit = {})").format(
-            sql.Identifier(SUBSCRIPTION), sql.Literal("on" if on else "off")))
+        own.execute(
+            sql.SQL("ALTER SUBSCRIPTION {} SET (synchronous_commit = {})").format(
+                sql.Identifier(SUBSCRIPTION), sql.Literal("on" if on else "off")
+            )
+        )
 
 
 class WriteThrottle:

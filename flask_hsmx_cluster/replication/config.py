@@ -103,8 +103,10 @@ class Credentials:
             return None
         except (OSError, ValueError, RecursionError) as error:
             cause = cause_of(error) if isinstance(error, OSError) else Sentence("the file is damaged")
-            raise ConfigError(Sentence("%(path)s cannot be read: %(cause)s.", path=path, cause=cause),
-                              Sentence("Remove the file and run `flask cluster database prepare` again.")) from None
+            raise ConfigError(
+                Sentence("%(path)s cannot be read: %(cause)s.", path=path, cause=cause),
+                Sentence("Remove the file and run `flask cluster database prepare` again."),
+            ) from None
 
     def save(self, path: Path) -> None:
         """Write a file that only the owner of its directory may read.
@@ -116,6 +118,7 @@ class Credentials:
             owner, group = (directory.st_uid, directory.st_gid) if os.geteuid() == 0 else (-1, -1)
             file_io.write(path, json.dumps(write(self)), owner=owner, group=group)
         except OSError as error:
-            raise ConfigError(Sentence("%(path)s cannot be written: %(cause)s.", path=path, cause=cause_of(error)),
-                              Sentence("Run `flask cluster database prepare` as root, or choose another "
-                                       "file.")) from None
+            raise ConfigError(
+                Sentence("%(path)s cannot be written: %(cause)s.", path=path, cause=cause_of(error)),
+                Sentence("Run `flask cluster database prepare` as root, or choose another file."),
+            ) from None

@@ -26,22 +26,28 @@ from .names import AGENT_ROLE
 _CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
 #: Remedies for apply errors, by a pattern of PostgreSQL's message. The first match wins.
 _APPLY_REMEDIES: Final = {
-    _CONFLICT:
-        Sentence("A row on the passive gateway conflicts with the change. The PostgreSQL log there names the row. "
-                 "Delete it as the user postgres after SET session_replication_role = replica, or drop an index that "
-                 "only the passive gateway has."),
+    _CONFLICT: Sentence(
+        "A row on the passive gateway conflicts with the change. The PostgreSQL log there names the row. "
+        "Delete it as the user postgres after SET session_replication_role = replica, or drop an index that "
+        "only the passive gateway has."
+    ),
     "no partition of relation": Sentence("Create that partition on the passive gateway too."),
-    "cannot truncate|must be owner of sequence": Sentence("No action is needed: the table's rows are replaced "
-                                                          "automatically."),
-    "violates .{0,20}constraint":
-        Sentence("Give both gateways the same constraints, and the rows that the constraints depend on."),
-    "permission denied for (table|view|function|schema|sequence)":
-        Sentence("Grant that privilege to the role hsmx_cluster_apply on the passive gateway."),
-    "invalid byte sequence|has no equivalent in encoding":
-        Sentence("Convert that value to UTF-8 on the active gateway."),
+    "cannot truncate|must be owner of sequence": Sentence(
+        "No action is needed: the table's rows are replaced automatically."
+    ),
+    "violates .{0,20}constraint": Sentence(
+        "Give both gateways the same constraints, and the rows that the constraints depend on."
+    ),
+    "permission denied for (table|view|function|schema|sequence)": Sentence(
+        "Grant that privilege to the role hsmx_cluster_apply on the passive gateway."
+    ),
+    "invalid byte sequence|has no equivalent in encoding": Sentence(
+        "Convert that value to UTF-8 on the active gateway."
+    ),
     "No space left": Sentence("Free some space on the disk of the passive gateway's database."),
-    "replicated column|target relation|invalid input|out of range|too long for type":
-        Sentence("Run the firmware's migration on the passive gateway (for example: flask db upgrade)."),
+    "replicated column|target relation|invalid input|out of range|too long for type": Sentence(
+        "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
+    ),
 }
 #: Causes of connection errors, by a pattern of the driver's message. The first match wins.
 _CAUSES: Final = {
@@ -51,8 +57,9 @@ _CAUSES: Final = {
     "certificate": Sentence("the server's TLS certificate was rejected"),
     "does not support SSL": Sentence("the server does not offer TLS"),
     "Permission denied": Sentence("permission was denied"),
-    "connection is (closed|lost)|closed the connection|has been closed|EOF detected|Connection reset|Broken pipe":
-        Sentence("the connection was closed unexpectedly"),
+    (
+        "connection is (closed|lost)|closed the connection|has been closed|EOF detected|Connection reset|Broken pipe"
+    ): Sentence("the connection was closed unexpectedly"),
 }
 _SERVER: Final = re.compile(r'server (?:at|on socket) "([^"]+)"')
 #: In the server's log, an ``ERROR`` line is followed by detail lines with these labels.
@@ -84,8 +91,11 @@ SESSION = (
 QUIET = " -c log_min_messages=fatal"
 #: Connection parameters that quickly detect a peer that has lost power.
 FAST_KEEPALIVES: dict[str, Any] = {
-    "keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3000,
-}  # fmt: skip
+    "keepalives_idle": 1,
+    "keepalives_interval": 1,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 3000,
+}
 #: Timeout for waiting on a slot or on the active gateway's WAL flush.
 SLOT_TIMEOUT_S: Final = 15.0
 #: Largest file that is read or written, bytes.
@@ -104,7 +114,6 @@ sync -- "$new"
 mv -f -- "$new" "$target"
 sync -- "$(dirname -- "$target")"
 """
-
 
 
 def with_table(reason: str, table: str) -> str:
@@ -185,12 +194,14 @@ def failures(what: str) -> Iterator[None]:
         line, remedy = _first_line(error), Sentence("Check that PostgreSQL is running, and check its log.")
         if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
             remedy = Sentence("Run `flask cluster database prepare` as root.")
-        raise DatabaseFailure(_reported(what, line) if error.sqlstate else _connection_error(what, line),
-                              remedy) from None
+        raise DatabaseFailure(
+            _reported(what, line) if error.sqlstate else _connection_error(what, line), remedy
+        ) from None
     except psycopg.Error as error:
         line = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
-        raise DatabaseFailure(_reported(what, line),
-                              remedy_for(line) or Sentence("Check the PostgreSQL log.")) from None
+        raise DatabaseFailure(
+            _reported(what, line), remedy_for(line) or Sentence("Check the PostgreSQL log.")
+        ) from None
 
 
 def _reported(what: str, detail: str) -> str:
@@ -204,8 +215,9 @@ def _connection_error(what: str, line: str) -> str:
     for pattern, cause in _CAUSES.items():
         if re.search(pattern, line):
             server = _SERVER.search(line)
-            return Sentence("%(what)s: %(cause)s.", what=what,
-                            cause=joined([cause, f"({server[1]})" if server else ""]))
+            return Sentence(
+                "%(what)s: %(cause)s.", what=what, cause=joined([cause, f"({server[1]})" if server else ""])
+            )
     return _reported(what, line)
 
 
@@ -280,7 +292,9 @@ def snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator[Snapsh
             try:
                 created = replication.execute(
                     sql.SQL("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')").format(
-                        sql.Identifier(slot))).fetchone()
+                        sql.Identifier(slot)
+                    )
+                ).fetchone()
                 break
             except psycopg.errors.LockNotAvailable:
                 if time.monotonic() > deadline:
@@ -294,8 +308,10 @@ def wait_for_flush(peer: Connection, position: str) -> None:
     deadline = time.monotonic() + SLOT_TIMEOUT_S
     while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
         if time.monotonic() > deadline:
-            raise DatabaseFailure(Sentence("The active gateway does not flush its WAL to disk."),
-                                  Sentence("Check its disk and its PostgreSQL log."))
+            raise DatabaseFailure(
+                Sentence("The active gateway does not flush its WAL to disk."),
+                Sentence("Check its disk and its PostgreSQL log."),
+            )
         time.sleep(0.02)
 
 
@@ -310,8 +326,10 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     if content is None:
         return None
     if len(content) > MAX_FILE_BYTES:
-        raise RequestRefused(Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
-                             Sentence("Check the file's content."))
+        raise RequestRefused(
+            Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
+            Sentence("Check the file's content."),
+        )
     return bytes(content)
 
 
@@ -325,8 +343,10 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
     :raises RequestRefused: the path is invalid, or the content is too large.
     """
     if not path.startswith("/") or not path.isprintable():
-        raise RequestRefused(Sentence("%(path)s is not an absolute path.", path=f"{path!r:.100}"),
-                             Sentence("Check PostgreSQL's settings."))
+        raise RequestRefused(
+            Sentence("%(path)s is not an absolute path.", path=f"{path!r:.100}"),
+            Sentence("Check PostgreSQL's settings."),
+        )
     if len(content) > MAX_FILE_BYTES:
         raise RequestRefused(
             Sentence("%(path)s would be larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
@@ -338,9 +358,12 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
         with connection.cursor() as cursor:
             with cursor.copy("COPY pg_temp.hsmx_cluster_file FROM STDIN") as copy:
                 copy.write_row((content,))
-            cursor.execute(sql.SQL(
-                "COPY (SELECT translate(encode(content, 'base64'), E'\\n', '') FROM pg_temp.hsmx_cluster_file) "
-                "TO PROGRAM {}").format(sql.Literal(program)))
+            cursor.execute(
+                sql.SQL(
+                    "COPY (SELECT translate(encode(content, 'base64'), E'\\n', '') FROM pg_temp.hsmx_cluster_file) "
+                    "TO PROGRAM {}"
+                ).format(sql.Literal(program))
+            )
 
 
 def remove_file(connection: Connection, path: str) -> bool:

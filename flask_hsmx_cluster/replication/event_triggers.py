@@ -286,8 +286,10 @@ def declare(connection: Connection, scope: Scope) -> None:
     """Record the declared local columns for the event triggers."""
     connection.execute("DELETE FROM hsmx_cluster.local_column")
     for shared in (entry for entry in scope.shared() if entry.local):
-        connection.execute("INSERT INTO hsmx_cluster.local_column SELECT %s::regclass, unnest(%s::name[])",
-                           (table(shared.schema, shared.table).as_string(connection), list(shared.local)))
+        connection.execute(
+            "INSERT INTO hsmx_cluster.local_column SELECT %s::regclass, unnest(%s::name[])",
+            (table(shared.schema, shared.table).as_string(connection), list(shared.local)),
+        )
 
 
 def install(connection: Connection) -> None:
@@ -299,4 +301,5 @@ def install(connection: Connection) -> None:
     for function, event in _TRIGGERS.items():
         if (name := f"hsmx_cluster_{function}") not in present:
             connection.execute(
-                f"CREATE EVENT TRIGGER {name} ON {event} EXECUTE FUNCTION hsmx_cluster.{function}()".encode())
+                f"CREATE EVENT TRIGGER {name} ON {event} EXECUTE FUNCTION hsmx_cluster.{function}()".encode()
+            )

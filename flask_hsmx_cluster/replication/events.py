@@ -40,18 +40,31 @@ def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterat
         yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:
         figures = (Sentence("Rows: %(n)s", n=f"{now['total']:,}"),) if now.get("total") else ()
-        yield DataEvent("copy_done", "info",
-                        Sentence("The initial copy is complete: this gateway replicates from %(peer)s", peer=peer),
-                        figures)
+        yield DataEvent(
+            "copy_done",
+            "info",
+            Sentence("The initial copy is complete: this gateway replicates from %(peer)s", peer=peer),
+            figures,
+        )
     if now["error"] and now["error"] != before["error"]:
-        yield DataEvent("follow_failed", "warning",
-                        Sentence("This gateway cannot replicate from %(peer)s yet", peer=peer), (now["error"],))
+        yield DataEvent(
+            "follow_failed",
+            "warning",
+            Sentence("This gateway cannot replicate from %(peer)s yet", peer=peer),
+            (now["error"],),
+        )
     rejoined = now.get("rejoined")
     if rejoined and rejoined != before.get("rejoined"):
-        yield DataEvent("rejoined", "info",
-                        Sentence("This gateway replicates from %(peer)s again after a resync of %(seconds)s s",
-                                 peer=peer, seconds=f"{rejoined['seconds']:.1f}"),
-                        tuple(_figures(rejoined)))
+        yield DataEvent(
+            "rejoined",
+            "info",
+            Sentence(
+                "This gateway replicates from %(peer)s again after a resync of %(seconds)s s",
+                peer=peer,
+                seconds=f"{rejoined['seconds']:.1f}",
+            ),
+            tuple(_figures(rejoined)),
+        )
 
 
 def _copy(following: dict[str, Any]) -> str:
@@ -73,10 +86,16 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
-        yield DataEvent("quarantined", "warning",
-                        Sentence("Changes that never reached %(peer)s were moved to quarantine on this gateway: %(n)s",
-                                 peer=peer, n=f"{more:,}"),
-                        (Sentence("Now in quarantine: %(n)s", n=f"{now['quarantined']:,}"),))
+        yield DataEvent(
+            "quarantined",
+            "warning",
+            Sentence(
+                "Changes that never reached %(peer)s were moved to quarantine on this gateway: %(n)s",
+                peer=peer,
+                n=f"{more:,}",
+            ),
+            (Sentence("Now in quarantine: %(n)s", n=f"{now['quarantined']:,}"),),
+        )
 
 
 def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
@@ -84,19 +103,28 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         return
     result = now.get("result")
     if result is None:
-        yield DataEvent("verify_failed", "warning", Sentence("The data of the two gateways could not be compared"),
-                        (now["error"],))
+        yield DataEvent(
+            "verify_failed", "warning", Sentence("The data of the two gateways could not be compared"), (now["error"],)
+        )
     elif result["equal"]:
         count = sum(table["rows"] for table in result["tables"])
-        figures = Sentence("Rows: %(rows)s, tables: %(tables)s, duration: %(seconds)s s", rows=f"{count:,}",
-                           tables=len(result["tables"]), seconds=f"{result['seconds']:.1f}")
-        yield DataEvent("verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer),
-                        (figures,))
+        figures = Sentence(
+            "Rows: %(rows)s, tables: %(tables)s, duration: %(seconds)s s",
+            rows=f"{count:,}",
+            tables=len(result["tables"]),
+            seconds=f"{result['seconds']:.1f}",
+        )
+        yield DataEvent(
+            "verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer), (figures,)
+        )
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
-        yield DataEvent("verify_differs", "critical",
-                        Sentence("The data of this gateway and %(peer)s differs", peer=peer),
-                        tuple(_differences(differing)))
+        yield DataEvent(
+            "verify_differs",
+            "critical",
+            Sentence("The data of this gateway and %(peer)s differs", peer=peer),
+            tuple(_differences(differing)),
+        )
 
 
 def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:

@@ -80,10 +80,13 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             copy.run(seen)
             wait_for_flush(peer, seen.position)
     except psycopg.errors.LockNotAvailable:
-        raise DatabaseFailure(Sentence("A transaction on the active gateway has been open for too long, or a "
-                                       "transaction on this gateway locks a shared table."),
-                              Sentence("End the transaction or wait for it to finish. The copy then restarts "
-                                       "automatically.")) from None
+        raise DatabaseFailure(
+            Sentence(
+                "A transaction on the active gateway has been open for too long, or a "
+                "transaction on this gateway locks a shared table."
+            ),
+            Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
+        ) from None
     progress.step, progress.left_s = Sentence("Building indexes"), None
     complete_indexes(own, gateways.open_own, ours)
     subscriptions.make_slots(own, scope, gateways.peer_id)
@@ -234,19 +237,24 @@ class Following(BackgroundTask):
         if self._abandoned:
             return {}
         expected = isinstance(error, ClusterError)
-        self._trouble.failed(f"Replication from the other gateway cannot start yet: {cause_of(error)}",
-                             unexpected=not expected)
+        self._trouble.failed(
+            f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
+        )
         return outcome_of(error)
 
     def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
         scope, fork = self._scope(), other.fork
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
-        done = rejoin.rejoin(gateways, scope, where, stalled=other.stalled,
-                             progress=lambda step: setattr(progress, "step", step.text))
+        done = rejoin.rejoin(
+            gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)
+        )
         if any(done.ways[name] == "resume" for name in other.stalled):
             return  # it has not helped
         progress.rejoined = {
-            "ways": done.ways, "reasons": done.reasons, "kept": done.kept, "replaced": done.replaced,
+            "ways": done.ways,
+            "reasons": done.reasons,
+            "kept": done.kept,
+            "replaced": done.replaced,
             "seconds": round(done.seconds, 3),
-        }  # fmt: skip
+        }
         log.debug("Resync finished: %s", progress.rejoined)

@@ -66,9 +66,11 @@ def _only_base(db: Any) -> MetaData | None:
     from sqlalchemy.orm import DeclarativeBase, DeclarativeBaseNoMeta
 
     found = {
-        base.metadata for kind in (DeclarativeBase, DeclarativeBaseNoMeta) for base in kind.__subclasses__()
+        base.metadata
+        for kind in (DeclarativeBase, DeclarativeBaseNoMeta)
+        for base in kind.__subclasses__()
         if base.metadata.tables and not base.__module__.startswith("flask_hsmx_cluster.")
-    }  # fmt: skip
+    }
     return found.pop() if len(found) == 1 else None
 
 
@@ -122,8 +124,9 @@ def _bind(db: Any) -> str | None:
     if not hasattr(type(db), "engines") or current_app.config.get("SQLALCHEMY_DATABASE_URI") or None in binds:
         return None
     if len(binds) > 1:
-        raise ConfigError(f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the "
-                          "default one.",
-                          f"Set {ConfigVars.DATABASE_URL} to the URL of the shared database, and pass its tables to "
-                          "HSMXCluster: metadata=db.metadatas[...].")
+        raise ConfigError(
+            f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
+            f"Set {ConfigVars.DATABASE_URL} to the URL of the shared database, and pass its tables to "
+            "HSMXCluster: metadata=db.metadatas[...].",
+        )
     return next(iter(binds), None)

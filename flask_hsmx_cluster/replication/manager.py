@@ -352,12 +352,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         why = status["problem"] or following.get("error") or following.get("step")
         why = why or Sentence("nothing has been copied yet")
         retried = Sentence("The gateway retries automatically. `flask cluster status` shows the progress.")
-        return [Finding(
-            "not_following",
-            Sentence("The other gateway's data is not replicated to this gateway yet: %(why)s", why=why),
-            status["remedy"] or following.get("remedy") or retried,
-            blocking=False,
-        )]
+        return [
+            Finding(
+                "not_following",
+                Sentence("The other gateway's data is not replicated to this gateway yet: %(why)s", why=why),
+                status["remedy"] or following.get("remedy") or retried,
+                blocking=False,
+            )
+        ]
 
     def check(self) -> str:
         """Check the database for effects of a migration, an operator or a full disk."""
@@ -486,15 +488,23 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             time.sleep(WARM_UP_INTERVAL_S)
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
         name, seconds = peer.name if peer else Sentence("The other gateway"), f"{answer['took_s']:.2f}"
-        slow = Sentence("%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than "
-                        "%(fast)s s.", name=name, limit=f"{MAX_WARM_UP_S:.0f}", fast=WARM_S)
+        slow = Sentence(
+            "%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than %(fast)s s.",
+            name=name,
+            limit=f"{MAX_WARM_UP_S:.0f}",
+            fast=WARM_S,
+        )
         if answer["confirmed"]:
             last = Sentence("The last write took %(seconds)s s.", seconds=seconds)
         else:
             last = Sentence("The last write was still unconfirmed after %(seconds)s s.", seconds=seconds)
-        raise RequestRefused(joined([slow, last]),
-                             Sentence("No write was refused. Check that replication is running, and try again when the "
-                                      "gateways are less busy."))
+        raise RequestRefused(
+            joined([slow, last]),
+            Sentence(
+                "No write was refused. Check that replication is running, and try again when the "
+                "gateways are less busy."
+            ),
+        )
 
     # -- status and the peer's requests -------------------------------------------------------------------------
 
@@ -530,16 +540,19 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _credentials(self) -> Credentials:
         found = Credentials.load(Path(self._cluster.config.state_dir) / CREDENTIALS)
         if found is None:
-            raise RequestRefused(Sentence("This gateway's database has not been prepared."),
-                                 Sentence("Run `flask cluster database prepare` as root."))
+            raise RequestRefused(
+                Sentence("This gateway's database has not been prepared."),
+                Sentence("Run `flask cluster database prepare` as root."),
+            )
         return found
 
     def _on_alarms(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         try:
             alarms = [peer_replies.alarm(alarm) for alarm in arguments["alarms"][:8]]
         except (KeyError, TypeError):
-            raise RequestRefused(Sentence("The alarms cannot be read."),
-                                 Sentence("Check that both gateways run the same firmware.")) from None
+            raise RequestRefused(
+                Sentence("The alarms cannot be read."), Sentence("Check that both gateways run the same firmware.")
+            ) from None
         self._checks.take_peer_alarms(alarms)
         return {}
 

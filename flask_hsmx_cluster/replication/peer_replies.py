@@ -31,36 +31,85 @@ _System = Annotated[Any, Constraint(lambda data: str(data).isdigit(), "digits")]
 _TASK = {"under_way": bool, "error": str, "began_at": str, "ended_at": str}
 
 ROW: Any = record(
-    id=int, text=str, batch=str, source_node=str, term=int, end_lsn=str, committed_at=str, kept_at=str, schema_name=str,
-    table_name=str, operation=str, state=str, note=str, shortened=bool, key=_Values, new_row=_Values, old_row=_Values,
+    id=int,
+    text=str,
+    batch=str,
+    source_node=str,
+    term=int,
+    end_lsn=str,
+    committed_at=str,
+    kept_at=str,
+    schema_name=str,
+    table_name=str,
+    operation=str,
+    state=str,
+    note=str,
+    shortened=bool,
+    key=_Values,
+    new_row=_Values,
+    old_row=_Values,
     label=NotRequired[str],
-)  # fmt: skip
+)
 PAGE = record(rows=list[ROW], after=int | None)
 #: Further fields of a page, unless it is for an export.
-COUNTS = record(total=int, waiting=int, newest=int, tables=_records(table=str, rows=int),
-                batches=_records(batch=str, kept_at=str, rows=int))  # fmt: skip
+COUNTS = record(
+    total=int,
+    waiting=int,
+    newest=int,
+    tables=_records(table=str, rows=int),
+    batches=_records(batch=str, kept_at=str, rows=int),
+)
 VALUE = record(text=str, length=int)
 DISCARDED = record(discarded=int)
 BULK_JOB = record(
-    **_TASK, action=str, table=str, batch=str, chosen=int, remedy=str, stopped=bool, total=int, done=int, unfit=int,
-    reasons=_records(kind=str, rows=int, example=str, id=int), left_s=float | None,
-)  # fmt: skip
+    **_TASK,
+    action=str,
+    table=str,
+    batch=str,
+    chosen=int,
+    remedy=str,
+    stopped=bool,
+    total=int,
+    done=int,
+    unfit=int,
+    reasons=_records(kind=str, rows=int, example=str, id=int),
+    left_s=float | None,
+)
 MADE = record(made=list[int], unfit=_records(id=int, kind=str, text=str))
-ARCHIVE: Any = record(name=str, kept_at=str, tables=int, rows=int, bytes=int, current=bool,
-                      listed=_records(table=str, copy=str, rows=int, bytes=int))  # fmt: skip
+ARCHIVE: Any = record(
+    name=str,
+    kept_at=str,
+    tables=int,
+    rows=int,
+    bytes=int,
+    current=bool,
+    listed=_records(table=str, copy=str, rows=int, bytes=int),
+)
 ARCHIVES = record(sets=list[ARCHIVE], database=str)
-_PROGRESS = record(table=str, tables_done=int, tables=int, all_rows=int, all_expected=int,
-                   left_s=NotRequired[float | None])  # fmt: skip
-_TABLES = _records(table=str, rows=int, equal=bool, differing=list[list[str]], differing_rows=NotRequired[int],
-                   unsettled=int, incomplete=bool)  # fmt: skip
+_PROGRESS = record(
+    table=str, tables_done=int, tables=int, all_rows=int, all_expected=int, left_s=NotRequired[float | None]
+)
+_TABLES = _records(
+    table=str,
+    rows=int,
+    equal=bool,
+    differing=list[list[str]],
+    differing_rows=NotRequired[int],
+    unsettled=int,
+    incomplete=bool,
+)
 COMPARISON = record(**_TASK, progress=_PROGRESS | None, result=record(equal=bool, seconds=float, tables=_TABLES) | None)
 LOOK = record(verify=COMPARISON)
 _FORK = record(term=int, role=str, system=_System, lsn=_Lsn, bulk_lsn=_Lsn, own_lsn=_Lsn)
 _FACTS = record(
-    port=PortNumber, database=Annotated[str, printable(63), matches(".+")], version=Integer, system=_System,
-    certificate=Annotated[str, max_length(16383)], scope=Annotated[dict[_Name, _Name], max_length(MAX_TABLES)],
+    port=PortNumber,
+    database=Annotated[str, printable(63), matches(".+")],
+    version=Integer,
+    system=_System,
+    certificate=Annotated[str, max_length(16383)],
+    scope=Annotated[dict[_Name, _Name], max_length(MAX_TABLES)],
     alarms=_records(key=Any, severity=Any, text=Any, remedy=Any),
-)  # fmt: skip
+)
 
 
 def read(hint: Any, data: Any) -> Any:
@@ -103,5 +152,7 @@ def _printable(value: Any) -> str:
 
 
 def unreadable() -> RequestRefused:
-    return RequestRefused(Sentence("The other gateway's reply about its data cannot be read."),
-                          Sentence("Check that both gateways run the same firmware."))
+    return RequestRefused(
+        Sentence("The other gateway's reply about its data cannot be read."),
+        Sentence("Check that both gateways run the same firmware."),
+    )

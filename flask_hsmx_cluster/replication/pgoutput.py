@@ -225,11 +225,13 @@ class Decoder:
         try:
             return decoder(data)
         except (struct.error, IndexError):
-            raise MalformedMessage(Sentence("a message of kind %(data)s that ends too early",
-                                            data=chr(data[0]))) from None
+            raise MalformedMessage(
+                Sentence("a message of kind %(data)s that ends too early", data=chr(data[0]))
+            ) from None
         except UnicodeDecodeError:
-            raise MalformedMessage(Sentence("a message of kind %(data)s whose text is not UTF-8",
-                                            data=chr(data[0]))) from None
+            raise MalformedMessage(
+                Sentence("a message of kind %(data)s whose text is not UTF-8", data=chr(data[0]))
+            ) from None
 
     def decode_all(self, stream: Iterable[bytes | memoryview]) -> Iterator[AnyMessage]:
         return map(self.decode, stream)
@@ -238,8 +240,9 @@ class Decoder:
         try:
             return self._relations[relation_id]
         except KeyError:
-            raise MalformedMessage(Sentence("a change to the unknown table %(relation_id)s",
-                                            relation_id=relation_id)) from None
+            raise MalformedMessage(
+                Sentence("a change to the unknown table %(relation_id)s", relation_id=relation_id)
+            ) from None
 
     @staticmethod
     def _begin(data: bytes) -> Begin:
@@ -340,14 +343,25 @@ class Decoder:
 
 def _ends(data: bytes, position: int) -> None:
     if len(data) != position:
-        raise MalformedMessage(Sentence("a message of kind %(data)s with %(count)s bytes instead of %(position)s",
-                                        data=chr(data[0]), count=len(data), position=position))
+        raise MalformedMessage(
+            Sentence(
+                "a message of kind %(data)s with %(count)s bytes instead of %(position)s",
+                data=chr(data[0]),
+                count=len(data),
+                position=position,
+            )
+        )
 
 
 def _marks(data: bytes, position: int, allowed: bytes) -> None:
     if data[position] not in allowed:
-        raise MalformedMessage(Sentence("a message of kind %(data)s with the row marker %(marker)s", data=chr(
-            data[0]), marker=f"{data[position]:#04x}"))
+        raise MalformedMessage(
+            Sentence(
+                "a message of kind %(data)s with the row marker %(marker)s",
+                data=chr(data[0]),
+                marker=f"{data[position]:#04x}",
+            )
+        )
 
 
 def _name(data: bytes, position: int) -> tuple[str, int]:
@@ -368,8 +382,14 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
-        raise MalformedMessage(Sentence("a row of %(count)s columns for %(table)s, which has %(columns)s", count=count,
-                                        table=relation.table, columns=len(relation.columns)))
+        raise MalformedMessage(
+            Sentence(
+                "a row of %(count)s columns for %(table)s, which has %(columns)s",
+                count=count,
+                table=relation.table,
+                columns=len(relation.columns),
+            )
+        )
     position += 2
     total = len(data)
     values: list[Value] = []
@@ -379,8 +399,9 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS
             start = position + 5
             position = start + int.from_bytes(data[position + 1 : start])
             if position > total or position - start > MAX_VALUE:
-                raise MalformedMessage(Sentence("a value of %(table)s that extends beyond its message",
-                                                table=relation.table))
+                raise MalformedMessage(
+                    Sentence("a value of %(table)s that extends beyond its message", table=relation.table)
+                )
             values.append(data[start:position].decode())
         elif kind == 0x6E:  # n: NULL
             values.append(None)

@@ -31,10 +31,14 @@ _Size = Annotated[int, between(0, 2**62)]
 _Sentence = Annotated[str, printable(1000)]
 _FINDING: Any = record(key=Text, text=_Sentence, remedy=_Sentence, blocking=bool)
 _FACTS = record(
-    port=PortNumber, version=Annotated[int, between(0, 10**7)], system=Annotated[Text, matches("[0-9]+")],
-    tables=Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)], shared_bytes=_Size,
-    free_bytes=_Size | None, findings=list[_FINDING],
-)  # fmt: skip
+    port=PortNumber,
+    version=Annotated[int, between(0, 10**7)],
+    system=Annotated[Text, matches("[0-9]+")],
+    tables=Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)],
+    shared_bytes=_Size,
+    free_bytes=_Size | None,
+    findings=list[_FINDING],
+)
 
 
 @dataclass(frozen=True)
@@ -84,8 +88,11 @@ def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | Non
 
 def unknown(error: ClusterError) -> DatabaseFacts:
     """Return the facts of a database that does not answer."""
-    finding = Finding("database_silent", error.message,
-                      error.remedy or Sentence("Check that PostgreSQL is running, and check its log."))
+    finding = Finding(
+        "database_silent",
+        error.message,
+        error.remedy or Sentence("Check that PostgreSQL is running, and check its log."),
+    )
     return DatabaseFacts(5432, 0, "0", {}, 0, None, (finding,))
 
 
@@ -103,8 +110,11 @@ class GatewayData:
 def check_own(gateway: GatewayData) -> Iterator[Finding]:
     """Yield a gateway's own findings, labelled with its name."""
     for finding in gateway.database.findings if gateway.database else ():
-        yield replace(finding, text=joined([gateway.name, finding.text], ": "),
-                      remedy=Sentence("On %(name)s: %(remedy)s", name=gateway.name, remedy=finding.remedy))
+        yield replace(
+            finding,
+            text=joined([gateway.name, finding.text], ": "),
+            remedy=Sentence("On %(name)s: %(remedy)s", name=gateway.name, remedy=finding.remedy),
+        )
 
 
 def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
@@ -114,20 +124,31 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
         return
     if here is None or there is None:
         unprepared, prepared = (joiner, creator) if here is None else (creator, joiner)
-        yield Finding("database_not_shared",
-                      Sentence("%(name)s shares its database, but the database of %(unprepared)s is not prepared for "
-                               "replication.", name=prepared.name, unprepared=unprepared.name),
-                      Sentence("Run `flask cluster database prepare` as root on %(name)s, then try again.",
-                               name=unprepared.name))
+        yield Finding(
+            "database_not_shared",
+            Sentence(
+                "%(name)s shares its database, but the database of %(unprepared)s is not prepared for replication.",
+                name=prepared.name,
+                unprepared=unprepared.name,
+            ),
+            Sentence("Run `flask cluster database prepare` as root on %(name)s, then try again.", name=unprepared.name),
+        )
         return
     if not here.version or not there.version:
         return  # an unreachable database is already reported
     if here.version // 10000 != there.version // 10000:
         yield Finding(
             "database_versions_differ",
-            Sentence("%(name)s has PostgreSQL %(version)s, and %(creator)s has PostgreSQL %(there)s.", name=joiner.name,
-                     version=here.version // 10000, creator=creator.name, there=there.version // 10000),
-            Sentence("The two versions work together. Install the same version on both gateways soon."), blocking=False)
+            Sentence(
+                "%(name)s has PostgreSQL %(version)s, and %(creator)s has PostgreSQL %(there)s.",
+                name=joiner.name,
+                version=here.version // 10000,
+                creator=creator.name,
+                there=there.version // 10000,
+            ),
+            Sentence("The two versions work together. Install the same version on both gateways soon."),
+            blocking=False,
+        )
     yield from check_scopes(joiner.name, _declared(here), creator.name, _declared(there))
     yield from _space(joiner.name, here, there)
 
@@ -138,16 +159,25 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
     :param own: the digest of each table's declaration.
     """
     only = ((own_name, own.keys() - peer.keys()), (peer_name, peer.keys() - own.keys()))
-    words = [Sentence("only %(name)s shares %(tables)s", name=name, tables=listed(tables))
-             for name, tables in only if tables]
+    words = [
+        Sentence("only %(name)s shares %(tables)s", name=name, tables=listed(tables)) for name, tables in only if tables
+    ]
     if otherwise := {name for name in own.keys() & peer.keys() if own[name] != peer[name]}:
         words.append(Sentence("they declare %(tables)s differently", tables=listed(otherwise)))
     if words:
-        yield Finding("scopes_differ",
-                      Sentence("%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
-                               own_name=own_name, peer_name=peer_name, found=joined(words, "; ")),
-                      Sentence("Install the same firmware on both gateways and restart their agents. `flask cluster "
-                               "coverage` shows what is shared."))
+        yield Finding(
+            "scopes_differ",
+            Sentence(
+                "%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
+                own_name=own_name,
+                peer_name=peer_name,
+                found=joined(words, "; "),
+            ),
+            Sentence(
+                "Install the same firmware on both gateways and restart their agents. `flask cluster "
+                "coverage` shows what is shared."
+            ),
+        )
 
 
 def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
@@ -171,13 +201,27 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
             link = Sentence("sync link") if kind == "sync" else Sentence("backup link")
-            yield Finding("database_unreachable",
-                          Sentence("The database of %(name)s cannot be reached at %(remote)s, TCP port %(port)s, over "
-                                   "the %(link)s: %(why)s.", name=name, remote=route.remote, port=port, link=link,
-                                   why=why),
-                          Sentence("Allow %(local)s to reach TCP port %(port)s in the firewall of %(name)s. To make "
-                                   "PostgreSQL listen on that address, run `flask cluster database prepare --listen "
-                                   "%(remote)s`.", local=route.local, port=port, name=name, remote=route.remote))
+            yield Finding(
+                "database_unreachable",
+                Sentence(
+                    "The database of %(name)s cannot be reached at %(remote)s, TCP port %(port)s, over "
+                    "the %(link)s: %(why)s.",
+                    name=name,
+                    remote=route.remote,
+                    port=port,
+                    link=link,
+                    why=why,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach TCP port %(port)s in the firewall of %(name)s. To make "
+                    "PostgreSQL listen on that address, run `flask cluster database prepare --listen "
+                    "%(remote)s`.",
+                    local=route.local,
+                    port=port,
+                    name=name,
+                    remote=route.remote,
+                ),
+            )
 
 
 def listed(names: Sequence[str] | set[str]) -> str:
@@ -201,11 +245,16 @@ def _space(name: str, here: DatabaseFacts, there: DatabaseFacts) -> Iterator[Fin
     """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
     needed = 2 * there.shared_bytes + here.shared_bytes + SPARE_BYTES
     if here.free_bytes is not None and here.free_bytes < needed:
-        yield Finding("database_space",
-                      Sentence("%(name)s has %(free_bytes)s free for its database, but the initial copy may need "
-                               "%(needed)s.", name=name, free_bytes=_megabytes(here.free_bytes),
-                               needed=_megabytes(needed)),
-                      Sentence("Free some disk space on %(name)s, or move its PostgreSQL to a larger disk.", name=name))
+        yield Finding(
+            "database_space",
+            Sentence(
+                "%(name)s has %(free_bytes)s free for its database, but the initial copy may need %(needed)s.",
+                name=name,
+                free_bytes=_megabytes(here.free_bytes),
+                needed=_megabytes(needed),
+            ),
+            Sentence("Free some disk space on %(name)s, or move its PostgreSQL to a larger disk.", name=name),
+        )
 
 
 def _megabytes(size: int) -> str:

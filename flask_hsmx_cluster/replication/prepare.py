@@ -76,7 +76,6 @@ _ROLES = {
 }
 
 
-
 @dataclass(frozen=True)
 class Change:
     """One change. ``restart`` means that it only takes effect after a restart."""
@@ -100,9 +99,7 @@ class Preparation:
         return {"changes": [asdict(change) for change in self.changes], "restart": self.restart}
 
 
-def prepare(
-    connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None
-) -> Preparation:
+def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> Preparation:
     """Prepare the server to share the connected database. Idempotent.
 
     :param connection: a superuser's autocommit connection to the host's database.
@@ -121,9 +118,13 @@ def prepare(
     restart = _settings(connection, addresses, changes)
     make_roles(connection, changes)
     if write_access(connection, present_access(connection) or ()):
-        changes.append(Change("pg_hba.conf", "",
-                              f"{AGENT_ROLE} only over the Unix socket, {PEER_ROLE} from no address until the gateways "
-                              "are paired"))
+        changes.append(
+            Change(
+                "pg_hba.conf",
+                "",
+                f"{AGENT_ROLE} only over the Unix socket, {PEER_ROLE} from no address until the gateways are paired",
+            )
+        )
     dsn = _login(connection, database, stored, changes)
     return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
 
@@ -182,15 +183,20 @@ def new_certificate() -> tuple[bytes, bytes]:
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hsmx_cluster database")])
     certificate = (
         x509.CertificateBuilder()
-        .subject_name(name).issuer_name(name).public_key(key.public_key()).serial_number(x509.random_serial_number())
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
         .not_valid_before(datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))
         .not_valid_after(datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC))
         # Not a CA, so pinning it trusts only this server.
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .sign(key, SHA256())
     )
-    return (certificate.public_bytes(Encoding.PEM),
-            key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    return (
+        certificate.public_bytes(Encoding.PEM),
+        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+    )
 
 
 def _belong_together(certificate: bytes, key: bytes) -> bool:
@@ -226,8 +232,11 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
     # Leaving a cluster leaves this empty entry behind.
     if present.get("synchronous_standby_names") == "":
         former["synchronous_standby_names"] = None
-    changed = {name: present[name] for name, value in former.items()
-               if name in present and present[name] != value and name not in kept}  # fmt: skip
+    changed = {
+        name: present[name]
+        for name, value in former.items()
+        if name in present and present[name] != value and name not in kept
+    }
     for name in changed:
         _alter_system(connection, name, former[name])
     return changed
@@ -277,7 +286,8 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     if refused := [name for name, found in states.items() if found == "wrong"]:
         raise DatabaseFailure(
             Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
-            Sentence("Check whether the server's command line overrides it, and check the PostgreSQL log."))
+            Sentence("Check whether the server's command line overrides it, and check the PostgreSQL log."),
+        )
     return "waits" in states.values()
 
 
@@ -301,8 +311,7 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
     right = {
         AGENT_ROLE: "rolcanlogin AND rolsuper",
         PEER_ROLE: "rolcanlogin AND rolreplication AND rolbypassrls AND NOT (rolsuper OR rolcreaterole OR rolcreatedb)",
-        APPLY_ROLE: "rolcanlogin AND rolbypassrls "
-        "AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
+        APPLY_ROLE: "rolcanlogin AND rolbypassrls AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
     }
     for role, attributes in _ROLES.items():
         with failures(Sentence("The role %(role)s cannot be created", role=role)):
@@ -319,8 +328,11 @@ def _role_settings(connection: Connection, changes: list[Change]) -> None:
     with failures(Sentence("The settings of the cluster's roles cannot be changed")):
         for role, name in missing_role_settings(connection):
             value = ROLE_SETTINGS[role][name]
-            connection.execute(sql.SQL("ALTER ROLE {} SET {} = {}").format(
-                sql.Identifier(role), sql.Identifier(name), sql.Literal(value)))
+            connection.execute(
+                sql.SQL("ALTER ROLE {} SET {} = {}").format(
+                    sql.Identifier(role), sql.Identifier(name), sql.Literal(value)
+                )
+            )
             changes.append(Change(f"{name} of the role {role}", "", value))
 
 
@@ -328,8 +340,9 @@ def _login(connection: Connection, database: str, stored: Credentials | None, ch
     """Return the agent's connection string, with the stored password if that still works, else with a new one."""
     sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
     if not sockets.startswith("/"):
-        raise DatabaseFailure(Sentence("PostgreSQL has no Unix socket in a directory."),
-                              Sentence("Set unix_socket_directories."))
+        raise DatabaseFailure(
+            Sentence("PostgreSQL has no Unix socket in a directory."), Sentence("Set unix_socket_directories.")
+        )
     base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
     if stored is not None and _same(stored.dsn, base) and _works(stored.dsn):
         return stored.dsn
@@ -418,6 +431,8 @@ def _wait_for_certificate(connection: Connection) -> None:
         deadline = time.monotonic() + RELOAD_TIMEOUT_S
         while fetch_one(connection, "SHOW ssl_cert_file") == SERVER_CERTIFICATE:
             if time.monotonic() > deadline:
-                raise DatabaseFailure(Sentence("PostgreSQL still uses %(file)s.", file=SERVER_CERTIFICATE),
-                                      Sentence("Remove ssl_cert_file from its configuration."))
+                raise DatabaseFailure(
+                    Sentence("PostgreSQL still uses %(file)s.", file=SERVER_CERTIFICATE),
+                    Sentence("Remove ssl_cert_file from its configuration."),
+                )
             time.sleep(0.02)

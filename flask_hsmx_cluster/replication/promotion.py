@@ -91,10 +91,15 @@ def promote(
     with failures(Sentence("The database cannot be made writable")):
         [(copying, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
         if copying:
-            raise DatabaseFailure(Sentence("The initial copy from the other gateway did not finish, so this gateway's "
-                                           "data is incomplete."),
-                                  Sentence("Bring the other gateway back online, or leave the cluster on this gateway. "
-                                           "Its previous data was archived."))
+            raise DatabaseFailure(
+                Sentence(
+                    "The initial copy from the other gateway did not finish, so this gateway's data is incomplete."
+                ),
+                Sentence(
+                    "Bring the other gateway back online, or leave the cluster on this gateway. "
+                    "Its previous data was archived."
+                ),
+            )
         if following:
             end_following(connection)
         reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}
@@ -168,8 +173,9 @@ def _end(connection: Connection, sessions: bytes) -> None:
     deadline = time.monotonic() + MAX_END_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
-            raise DatabaseFailure(Sentence("A replication worker of PostgreSQL does not stop."),
-                                  Sentence("Check the PostgreSQL log."))
+            raise DatabaseFailure(
+                Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
+            )
         connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
         time.sleep(LOOK_INTERVAL_S)
 
@@ -191,8 +197,9 @@ def demote(connection: Connection, timeout_s: float) -> bool:
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
             if time.monotonic() > deadline:
-                raise DatabaseFailure(Sentence("A database session does not end its transaction."),
-                                      Sentence("Check the PostgreSQL log."))
+                raise DatabaseFailure(
+                    Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
+                )
             time.sleep(LOOK_INTERVAL_S)
         commit_mode.set_name(connection, "")
         return orderly

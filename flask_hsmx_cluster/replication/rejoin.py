@@ -108,8 +108,14 @@ class _Branch:
 
 
 def rejoin(
-    gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[RejoinStep], None] = lambda _: None,
-    most_applied: int = MAX_APPLIED, timeout_s: float = TIMEOUT_S, stalled: Collection[str] = (),
+    gateways: Gateways,
+    scope: Scope,
+    fork: Fork,
+    *,
+    progress: Callable[[RejoinStep], None] = lambda _: None,
+    most_applied: int = MAX_APPLIED,
+    timeout_s: float = TIMEOUT_S,
+    stalled: Collection[str] = (),
 ) -> Rejoined:
     """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
 
@@ -130,8 +136,14 @@ def rejoin(
 
 class _Rejoin:
     def __init__(
-        self, gateways: Gateways, scope: Scope, fork: Fork, progress: Callable[[RejoinStep], None], most_applied: int,
-        timeout_s: float, stalled: Collection[str],
+        self,
+        gateways: Gateways,
+        scope: Scope,
+        fork: Fork,
+        progress: Callable[[RejoinStep], None],
+        most_applied: int,
+        timeout_s: float,
+        stalled: Collection[str],
     ) -> None:
         self._gateways, self._own, self._peer = gateways, gateways.own, gateways.peer
         self._scope = scope
@@ -142,12 +154,15 @@ class _Rejoin:
         self._stalled = stalled
         self._branches = [
             _Branch(
-                name, subscriptions.PUBLICATIONS_OF[name], subscriptions.slot_of(name, gateways.peer_id),
-                subscriptions.slot_of(name, gateways.own_id), fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
+                name,
+                subscriptions.PUBLICATIONS_OF[name],
+                subscriptions.slot_of(name, gateways.peer_id),
+                subscriptions.slot_of(name, gateways.own_id),
+                fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
                 self._start(name, fork),
             )
             for name in subscriptions.subscriptions(scope)
-        ]  # fmt: skip
+        ]
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = False
@@ -164,19 +179,27 @@ class _Rejoin:
         subscriptions.drop_if_slotless(self._own)
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
-        lost_here = [branch for branch in self._branches if subscriptions.lost(self._own, branch.own_slot)
-                     or left_there & {branch.subscription, _EVERYTHING}]
-        lost_there = [branch for branch in self._branches if subscriptions.lost(self._peer, branch.peer_slot)
-                      or branch.subscription in left_here]
+        lost_here = [
+            branch
+            for branch in self._branches
+            if subscriptions.lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
+        ]
+        lost_there = [
+            branch
+            for branch in self._branches
+            if subscriptions.lost(self._peer, branch.peer_slot) or branch.subscription in left_here
+        ]
         back = self._went_back() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
         remade = self._reset_positions() if back else lost_there
         for branch in lost_here:
-            self._reasons.append(Sentence("The replication slot %(slot)s on this gateway was lost",
-                                          slot=branch.own_slot))
+            self._reasons.append(
+                Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
+            )
         for branch in lost_there:
-            self._reasons.append(Sentence("The replication slot %(slot)s on the active gateway was lost",
-                                          slot=branch.peer_slot))
+            self._reasons.append(
+                Sentence("The replication slot %(slot)s on the active gateway was lost", slot=branch.peer_slot)
+            )
         if left_there:
             self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
         self._was_passive = self._followed()
@@ -210,8 +233,12 @@ class _Rejoin:
         """
         unsure = subscriptions.never_followed(self._own, self._peer, tables)
         if unsure:
-            self._reasons.append(Sentence("Not yet replicated at the failover: %(tables)s",
-                                          tables=", ".join(sorted(name for _, name in unsure))))
+            self._reasons.append(
+                Sentence(
+                    "Not yet replicated at the failover: %(tables)s",
+                    tables=", ".join(sorted(name for _, name in unsure)),
+                )
+            )
         return unsure
 
     def _went_back(self) -> bool:
@@ -232,8 +259,9 @@ class _Rejoin:
         if here:
             self._reasons.append(Sentence("This gateway's database went back in time: %(evidence)s", evidence=here))
         if there:
-            self._reasons.append(Sentence("The active gateway's database went back in time: %(evidence)s",
-                                          evidence=there))
+            self._reasons.append(
+                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=there)
+            )
         streams = {stream.name for stream in subscriptions.streams(self._own)}
         if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
             self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
@@ -274,8 +302,10 @@ class _Rejoin:
             subscriptions.mark_recreated(self._own, tables.values())
         else:
             unsure = self._never_followed(tables.values())
-        dirty = {(schema, name) for schema, name in self._own.execute(
-            "SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")} & ours
+        dirty = {
+            (schema, name)
+            for schema, name in self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")
+        } & ours
         if lacking := dirty - set(tables):
             raise SchemaMismatch(
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
@@ -291,9 +321,12 @@ class _Rejoin:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
-                    raise DatabaseFailure(Sentence("A transaction on the active gateway has been open for too long."),
-                                          Sentence("End the transaction or wait for it to finish. The resync then "
-                                                   "continues automatically.")) from None
+                    raise DatabaseFailure(
+                        Sentence("A transaction on the active gateway has been open for too long."),
+                        Sentence(
+                            "End the transaction or wait for it to finish. The resync then continues automatically."
+                        ),
+                    ) from None
                 # Bulk replacement is optional here: the subscription catches up transaction by transaction.
                 way = "resume"
             except psycopg.DatabaseError:
@@ -315,8 +348,9 @@ class _Rejoin:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
         while worker := self._own.execute(_WORKER, (branch.subscription,)).fetchone():
             if time.monotonic() > deadline:
-                raise DatabaseFailure(Sentence("A replication worker of PostgreSQL does not stop."),
-                                      Sentence("Check the PostgreSQL log."))
+                raise DatabaseFailure(
+                    Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
+                )
             self._own.execute("SELECT pg_terminate_backend(%s)", worker)
             time.sleep(0.01)
 
@@ -325,11 +359,16 @@ class _Rejoin:
         origin = next(
             stream.origin_lsn for stream in subscriptions.streams(self._own) if stream.name == branch.subscription
         )
-        return str(fetch_one(
-            self._peer,
-            "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
-            "WHERE slot_name = %s", origin, branch.start_lsn, branch.peer_slot,
-        ))  # fmt: skip
+        return str(
+            fetch_one(
+                self._peer,
+                "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
+                "WHERE slot_name = %s",
+                origin,
+                branch.start_lsn,
+                branch.peer_slot,
+            )
+        )
 
     def _backlog(self, branch: _Branch) -> int:
         position = self._position(branch)
@@ -394,9 +433,13 @@ class _Rejoin:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
         while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
-                raise DatabaseFailure(Sentence("The replication slot %(slot)s on the active gateway is in use by "
-                                               "another connection.", slot=slot),
-                                      Sentence("Look up that connection in pg_stat_replication on the active gateway."))
+                raise DatabaseFailure(
+                    Sentence(
+                        "The replication slot %(slot)s on the active gateway is in use by another connection.",
+                        slot=slot,
+                    ),
+                    Sentence("Look up that connection in pg_stat_replication on the active gateway."),
+                )
             time.sleep(0.05)
 
     def _reset_own_slots(self, lost: Sequence[_Branch]) -> None:

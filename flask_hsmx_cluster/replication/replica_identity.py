@@ -59,9 +59,10 @@ def left_out(connection: Connection, table: SharedTable) -> list[str]:
     needed = {name for index in table.indexes if index.primary and index.immediate for name in index.columns}
     strict = connection.info.server_version >= _GENERATED_REFUSED
     return [
-        name for name, column in table.every.items()
+        name
+        for name, column in table.every.items()
         if name in table.local or table.swapped(name) != name or (column.generated and (strict or name in needed))
-    ]  # fmt: skip
+    ]
 
 
 def _has_primary_key(table: SharedTable) -> bool:
@@ -73,8 +74,11 @@ def _full(relation: Relation) -> sql.Composable | None:
 
 
 def _by_key(relation: Relation, table: SharedTable) -> sql.Composable | None:
-    fitting = [index for index in relation.indexes
-               if index.columns == table.key and index.unique and index.plain and index.immediate]
+    fitting = [
+        index
+        for index in relation.indexes
+        if index.columns == table.key and index.unique and index.plain and index.immediate
+    ]
     if not fitting or any(index.chosen for index in fitting):
         return None
     if any(index.primary for index in fitting):

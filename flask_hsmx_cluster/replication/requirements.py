@@ -67,22 +67,30 @@ def _between(least: int, most: int = 2**31) -> Callable[[str], bool]:
 
 
 _UNLIMITED = {
-    "statement_timeout": "0", "lock_timeout": "0", "transaction_timeout": "0", "idle_session_timeout": "0",
-    "idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
+    "statement_timeout": "0",
+    "lock_timeout": "0",
+    "transaction_timeout": "0",
+    "idle_session_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
+    "default_transaction_read_only": "off",
     "default_transaction_isolation": "read committed",
-}  # fmt: skip
+}
 #: Per-role settings; those unknown to the server are skipped. The host's timeouts would abort and restart a long
 #: transaction endlessly. So would the global ``wal_sender_timeout``, since the peer is silent while it applies one. TCP
 #: keepalives detect a dead peer instead.
 ROLE_SETTINGS = {
     AGENT_ROLE: {"transaction_timeout": "0"},
     PEER_ROLE: {
-        "wal_sender_timeout": "60s", "tcp_user_timeout": "3s", "tcp_keepalives_idle": "1",
-        "tcp_keepalives_interval": "1", "tcp_keepalives_count": "2", **_UNLIMITED,
+        "wal_sender_timeout": "60s",
+        "tcp_user_timeout": "3s",
+        "tcp_keepalives_idle": "1",
+        "tcp_keepalives_interval": "1",
+        "tcp_keepalives_count": "2",
+        **_UNLIMITED,
     },
     # Its errors are read from the log.
     APPLY_ROLE: {"lc_messages": "C", "log_error_verbosity": "default", "xmloption": "content", **_UNLIMITED},
-}  # fmt: skip
+}
 #: A sender is silent while it decodes a large unpublished transaction, so a short timeout would restart it endlessly.
 #: TCP keepalives detect a dead peer instead.
 RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 0 < int(present) < 600_000)
@@ -118,20 +126,27 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
 
     def missing(value: str) -> list[str]:
         listed = {entry.strip() for entry in value.split(",")}
-        return [str(address) for address in wanted
-                if not listed & {"*", str(address), "0.0.0.0" if isinstance(address, IPv4Address) else "::"}]
+        return [
+            str(address)
+            for address in wanted
+            if not listed & {"*", str(address), "0.0.0.0" if isinstance(address, IPv4Address) else "::"}
+        ]
 
-    return Setting("listen_addresses", ", ".join([*entries, *missing(present)]),
-                   lambda value: not missing(value), restart=True)
+    return Setting(
+        "listen_addresses", ", ".join([*entries, *missing(present)]), lambda value: not missing(value), restart=True
+    )
 
 
 def configured(connection: Connection) -> dict[str, tuple[str, str]]:
     """Return each setting's effective value (in its base unit) and its value in the configuration files."""
     with failures(Sentence("PostgreSQL's settings cannot be read")):
-        return {name: (value, waiting or "") for name, value, waiting in connection.execute("""
+        return {
+            name: (value, waiting or "")
+            for name, value, waiting in connection.execute("""
             SELECT s.name, s.setting,
                    (SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1)
-            FROM pg_settings s""")}
+            FROM pg_settings s""")
+        }
 
 
 def state(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
@@ -153,7 +168,9 @@ def _fits(setting: Setting, value: str) -> bool:
 
 
 def check(
-    connection: Connection, tables: Sequence[tuple[str, str]] = (), listen: Sequence[Address] = (),
+    connection: Connection,
+    tables: Sequence[tuple[str, str]] = (),
+    listen: Sequence[Address] = (),
     declared: Scope | None = None,
 ) -> list[Finding]:
     """Check whether this server can be part of a cluster, without changing it.
@@ -180,22 +197,31 @@ def check_server(connection: Connection) -> Iterator[Finding]:
     with failures(Sentence("PostgreSQL's version cannot be read")):
         name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
-            yield Finding("database_kind",
-                          Sentence("The database is not PostgreSQL but %(name)s.", name=repr(name[:60])),
-                          Sentence("Use PostgreSQL."))
+            yield Finding(
+                "database_kind",
+                Sentence("The database is not PostgreSQL but %(name)s.", name=repr(name[:60])),
+                Sentence("Use PostgreSQL."),
+            )
             return
         if connection.info.server_version < MIN_VERSION * 10000:
-            yield Finding("database_version",
-                          Sentence("The database is %(version)s.", version=" ".join(name.split()[:2])),
-                          Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=MIN_VERSION))
+            yield Finding(
+                "database_version",
+                Sentence("The database is %(version)s.", version=" ".join(name.split()[:2])),
+                Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=MIN_VERSION),
+            )
             return
         if fetch_one(connection, "SELECT pg_is_in_recovery()"):
-            yield Finding("database_standby", Sentence("The database is a read-only standby of another server."),
-                          Sentence("Give each gateway its own PostgreSQL server."))
+            yield Finding(
+                "database_standby",
+                Sentence("The database is a read-only standby of another server."),
+                Sentence("Give each gateway its own PostgreSQL server."),
+            )
         if not fetch_one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
-            yield Finding("database_not_superuser",
-                          Sentence("The role %(user)s is not a superuser.", user=connection.info.user),
-                          Sentence("Connect as a superuser."))
+            yield Finding(
+                "database_not_superuser",
+                Sentence("The role %(user)s is not a superuser.", user=connection.info.user),
+                Sentence("Connect as a superuser."),
+            )
 
 
 def _settings(connection: Connection) -> Iterator[Finding]:
@@ -206,55 +232,79 @@ def _settings(connection: Connection) -> Iterator[Finding]:
         if found == "waits":
             waiting.append(setting.name)
         elif found == "wrong":
-            yield Finding("database_setting",
-                          Sentence("The PostgreSQL setting %(name)s is %(present)s.", name=setting.name,
-                                   present=repr(present.get(setting.name, ("unknown", ""))[0])),
-                          Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE))
+            yield Finding(
+                "database_setting",
+                Sentence(
+                    "The PostgreSQL setting %(name)s is %(present)s.",
+                    name=setting.name,
+                    present=repr(present.get(setting.name, ("unknown", ""))[0]),
+                ),
+                Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE),
+            )
     if waiting:
-        yield Finding("database_restart",
-                      Sentence("PostgreSQL must be restarted to apply %(waiting)s.", waiting=", ".join(waiting)),
-                      _RESTART)
+        yield Finding(
+            "database_restart",
+            Sentence("PostgreSQL must be restarted to apply %(waiting)s.", waiting=", ".join(waiting)),
+            _RESTART,
+        )
 
 
 def durability(connection: Connection) -> Iterator[Finding]:
     """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
         if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
-            yield Finding("database_durability",
-                          Sentence("%(name)s is off: a power failure may lose confirmed writes or corrupt the "
-                                   "database.", name=name),
-                          Sentence("Run as the user postgres: ALTER SYSTEM SET %(name)s = on; then SELECT "
-                                   "pg_reload_conf()", name=name),
-                          blocking=blocking)
+            yield Finding(
+                "database_durability",
+                Sentence(
+                    "%(name)s is off: a power failure may lose confirmed writes or corrupt the database.", name=name
+                ),
+                Sentence(
+                    "Run as the user postgres: ALTER SYSTEM SET %(name)s = on; then SELECT pg_reload_conf()", name=name
+                ),
+                blocking=blocking,
+            )
 
 
 def _encoding(connection: Connection) -> Iterator[Finding]:
     if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
-        yield Finding("database_encoding",
-                      Sentence("The database has the encoding SQL_ASCII. It accepts text that is not UTF-8, which "
-                               "cannot be copied."),
-                      Sentence("Write UTF-8 only, or restore a dump into a new database: createdb -T template0 -E UTF8 "
-                               "--locale=C.UTF-8"),
-                      blocking=False)
+        yield Finding(
+            "database_encoding",
+            Sentence(
+                "The database has the encoding SQL_ASCII. It accepts text that is not UTF-8, which cannot be copied."
+            ),
+            Sentence(
+                "Write UTF-8 only, or restore a dump into a new database: createdb -T template0 -E UTF8 "
+                "--locale=C.UTF-8"
+            ),
+            blocking=False,
+        )
 
 
 def _roles(connection: Connection) -> Iterator[Finding]:
     with failures(Sentence("PostgreSQL's roles cannot be read")):
-        roles = {name: rights for name, *rights in connection.execute(
-            "SELECT rolname, rolsuper, rolreplication, rolbypassrls, rolcreaterole OR rolcreatedb FROM pg_roles "
-            "WHERE rolname = ANY(%s) AND rolcanlogin", ([AGENT_ROLE, PEER_ROLE, APPLY_ROLE],))}
+        roles = {
+            name: rights
+            for name, *rights in connection.execute(
+                "SELECT rolname, rolsuper, rolreplication, rolbypassrls, rolcreaterole OR rolcreatedb FROM pg_roles "
+                "WHERE rolname = ANY(%s) AND rolcanlogin",
+                ([AGENT_ROLE, PEER_ROLE, APPLY_ROLE],),
+            )
+        }
     if not roles.get(AGENT_ROLE, [False])[0]:
-        yield Finding("database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE),
-                      PREPARE)
+        yield Finding(
+            "database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE), PREPARE
+        )
     for role, rights in ((PEER_ROLE, [False, True, True, False]), (APPLY_ROLE, [False, False, True, False])):
         if role not in roles:
             yield Finding("database_role", Sentence("There is no role %(role)s.", role=role), PREPARE)
         elif roles[role] != rights:
-            yield Finding("database_role", Sentence("The role %(role)s has too many or too few privileges.", role=role),
-                          PREPARE)
+            yield Finding(
+                "database_role", Sentence("The role %(role)s has too many or too few privileges.", role=role), PREPARE
+            )
     for role, name in missing_role_settings(connection):
-        yield Finding("database_role", Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name),
-                      PREPARE)
+        yield Finding(
+            "database_role", Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name), PREPARE
+        )
 
 
 def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
@@ -266,29 +316,44 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
         known = {name for (name,) in connection.execute("SELECT name FROM pg_settings")}
         present = connection.execute(
             "SELECT rolname, coalesce(rolconfig, '{}') FROM pg_roles WHERE rolname = ANY(%s) ORDER BY rolname",
-            (list(ROLE_SETTINGS),)).fetchall()
-    return [(role, name) for role, own in present for name, value in ROLE_SETTINGS[role].items()
-            if name in known and f"{name}={value}" not in own]
+            (list(ROLE_SETTINGS),),
+        ).fetchall()
+    return [
+        (role, name)
+        for role, own in present
+        for name, value in ROLE_SETTINGS[role].items()
+        if name in known and f"{name}={value}" not in own
+    ]
 
 
 def _access(connection: Connection) -> Iterator[Finding]:
     if present_access(connection) is None:
-        yield Finding("database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."),
-                      PREPARE)
+        yield Finding(
+            "database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."), PREPARE
+        )
     with failures(Sentence("pg_hba.conf cannot be checked")):
         for number, error, address, method in connection.execute(
             "SELECT line_number, error, address, auth_method FROM pg_hba_file_rules WHERE error IS NOT NULL OR "
             "auth_method = 'trust' AND type <> 'local' AND address NOT IN ('127.0.0.1', '::1', 'localhost')"
         ):
             if error:
-                yield Finding("database_access",
-                              Sentence("pg_hba.conf, line %(number)s: %(error)s", number=number, error=error),
-                              Sentence("Correct the file and try again."))
+                yield Finding(
+                    "database_access",
+                    Sentence("pg_hba.conf, line %(number)s: %(error)s", number=number, error=error),
+                    Sentence("Correct the file and try again."),
+                )
             else:
-                yield Finding("database_open",
-                              Sentence("pg_hba.conf, line %(number)s: %(address)s needs no password (%(method)s).",
-                                       number=number, address=address, method=method),
-                              Sentence("Require scram-sha-256 in that line."), blocking=False)
+                yield Finding(
+                    "database_open",
+                    Sentence(
+                        "pg_hba.conf, line %(number)s: %(address)s needs no password (%(method)s).",
+                        number=number,
+                        address=address,
+                        method=method,
+                    ),
+                    Sentence("Require scram-sha-256 in that line."),
+                    blocking=False,
+                )
 
 
 def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
@@ -297,19 +362,22 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
             probe.sendall(_TLS_REQUEST)
             answer = probe.recv(1)
     except OSError as error:
-        yield Finding("database_not_listening",
-                      Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address,
-                               why=cause_of(error)),
-                      _listen_on(address))
+        yield Finding(
+            "database_not_listening",
+            Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address, why=cause_of(error)),
+            _listen_on(address),
+        )
         return
     if answer != b"S":
-        yield Finding("database_tls", Sentence("PostgreSQL does not offer TLS on %(address)s.", address=address),
-                      PREPARE)
+        yield Finding(
+            "database_tls", Sentence("PostgreSQL does not offer TLS on %(address)s.", address=address), PREPARE
+        )
 
 
 def _listen_on(address: Address) -> str:
-    return Sentence("Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.",
-                    address=address)
+    return Sentence(
+        "Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.", address=address
+    )
 
 
 def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[str, Any]:
@@ -318,8 +386,13 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
     :param listen: local link addresses.
     """
     if findings := list(check_server(connection)):
-        return {**_identity(connection), "tables": {}, "shared_bytes": 0, "free_bytes": None,
-                "findings": [finding.as_dict() for finding in findings]}
+        return {
+            **_identity(connection),
+            "tables": {},
+            "shared_bytes": 0,
+            "free_bytes": None,
+            "findings": [finding.as_dict() for finding in findings],
+        }
     with failures(Sentence("The shared tables cannot be inspected")):
         layouts = table_checks.declared_layouts(connection, scope)
         tables = {
@@ -330,9 +403,12 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
         free = table_checks.free_bytes(connection)
     findings = check(connection, scope.shared_names(), checked_addresses(listen), scope)
     return {
-        **_identity(connection), "tables": tables, "shared_bytes": size, "free_bytes": free,
+        **_identity(connection),
+        "tables": tables,
+        "shared_bytes": size,
+        "free_bytes": free,
         "findings": [finding.as_dict() for finding in blocking_first(findings)[:MAX_FINDINGS]],
-    }  # fmt: skip
+    }
 
 
 def _identity(connection: Connection) -> dict[str, Any]:
@@ -353,10 +429,16 @@ def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
         setting = listening(waiting or present, [address])
         found = state(setting, {setting.name: (present, waiting or "")})
-        yield Finding("database_not_listening",
-                      Sentence("PostgreSQL does not listen on %(address)s, so the other gateway cannot replicate over "
-                               "that link: %(why)s.", address=address, why=_NOT_LISTENING[found]),
-                      _listen_on(address) if found == "wrong" else _RESTART)
+        yield Finding(
+            "database_not_listening",
+            Sentence(
+                "PostgreSQL does not listen on %(address)s, so the other gateway cannot replicate over "
+                "that link: %(why)s.",
+                address=address,
+                why=_NOT_LISTENING[found],
+            ),
+            _listen_on(address) if found == "wrong" else _RESTART,
+        )
 
 
 def _is_unbound(address: str, port: int) -> bool:

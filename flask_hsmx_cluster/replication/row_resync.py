@@ -66,14 +66,24 @@ class _Table:
             for kind in ("raw", "keys", "new", "saved", "kept")
         }
         noted = sql.SQL("EXISTS (SELECT FROM {} AS k WHERE k.known AND {})").format(
-            parts["keys"], rows.same(stored_key, rows.key("k")))
+            parts["keys"], rows.same(stored_key, rows.key("k"))
+        )
         return sql.SQL(template).format(
-            **parts, **more, table=self.here.identifier, only=self.here.only, source=rows.source,
-            schema=shared.schema, name=shared.name, columns=identifiers(shared.columns), key=listed(rows.key("")),
+            **parts,
+            **more,
+            table=self.here.identifier,
+            only=self.here.only,
+            source=rows.source,
+            schema=shared.schema,
+            name=shared.name,
+            columns=identifiers(shared.columns),
+            key=listed(rows.key("")),
             touched=rows.condition if self.whole else sql.SQL("{} AND {}").format(rows.condition, noted),
-            n_columns=listed(rows.fields("n")), n_is_t=rows.same(rows.key("n"), stored_key),
-            n_is_o=rows.same(rows.key("n"), rows.key("o")), k_is_o=rows.same(rows.key("k"), rows.key("o")),
-        )  # fmt: skip
+            n_columns=listed(rows.fields("n")),
+            n_is_t=rows.same(rows.key("n"), stored_key),
+            n_is_o=rows.same(rows.key("n"), rows.key("o")),
+            k_is_o=rows.same(rows.key("k"), rows.key("o")),
+        )
 
     def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
         """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
@@ -170,10 +180,13 @@ class Replacement:
     def _sort_keys(self, table: _Table) -> None:
         """Separate known keys from new ones. They are sorted, so that neighbouring rows are handled together."""
         with self._index_first():
-            self._run("CREATE TEMP TABLE {keys} ON COMMIT DROP AS SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
-                      "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
-                      "GROUP BY {key} ORDER BY {key}) AS k "
-                      "LEFT JOIN (SELECT {key}, true AS here FROM {source} AS o) AS o ON {k_is_o}", table)  # fmt: skip
+            self._run(
+                "CREATE TEMP TABLE {keys} ON COMMIT DROP AS SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
+                "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
+                "GROUP BY {key} ORDER BY {key}) AS k "
+                "LEFT JOIN (SELECT {key}, true AS here FROM {source} AS o) AS o ON {k_is_o}",
+                table,
+            )
         self._run("ANALYZE {keys}", table)
         counted = table.statement("SELECT count(*) FILTER (WHERE known), count(*) FILTER (WHERE NOT known) FROM {keys}")
         table.known, table.unknown = self._own.execute(counted).fetchone() or (0, 0)
@@ -200,19 +213,29 @@ class Replacement:
                 continue
             key = table.shared.key
             keys = table.ours.renamed(table.ours.parsed(sql.SQL("q.key ->> {}").format(name) for name in key), key)
-            self._run("CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id AS kept_id, "
-                      "row_number() OVER (PARTITION BY q.batch, q.key ORDER BY q.id) = 1 AS is_first, {keys_of} "
-                      "FROM hsmx_cluster.quarantine AS q WHERE q.schema_name = {schema} AND q.table_name = {name} "
-                      "AND q.batch IN (SELECT batch FROM hsmx_cluster.dirty_key)", table, keys_of=keys)
+            self._run(
+                "CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id AS kept_id, "
+                "row_number() OVER (PARTITION BY q.batch, q.key ORDER BY q.id) = 1 AS is_first, {keys_of} "
+                "FROM hsmx_cluster.quarantine AS q WHERE q.schema_name = {schema} AND q.table_name = {name} "
+                "AND q.batch IN (SELECT batch FROM hsmx_cluster.dirty_key)",
+                table,
+                keys_of=keys,
+            )
             self._run("ANALYZE {kept}", table)
-            self._run("UPDATE hsmx_cluster.quarantine AS q SET note = {both} FROM {kept} AS o JOIN {keys} AS k "
-                      "ON {k_is_o} WHERE k.ours AND k.theirs AND q.id = o.kept_id AND q.note = ''", table,
-                      both=sql.Literal(CHANGED_ON_BOTH))
-            self._run("UPDATE hsmx_cluster.quarantine AS q SET old_row = {new_row} FROM {kept} AS o "
-                      "JOIN {keys} AS k ON {k_is_o} JOIN {new} AS n ON {n_is_o} "
-                      "WHERE o.is_first AND NOT k.theirs AND q.id = o.kept_id "
-                      "AND q.operation IN ('update', 'delete') AND q.old_row IS NULL",
-                      table, new_row=table.as_json("n"))
+            self._run(
+                "UPDATE hsmx_cluster.quarantine AS q SET note = {both} FROM {kept} AS o JOIN {keys} AS k "
+                "ON {k_is_o} WHERE k.ours AND k.theirs AND q.id = o.kept_id AND q.note = ''",
+                table,
+                both=sql.Literal(CHANGED_ON_BOTH),
+            )
+            self._run(
+                "UPDATE hsmx_cluster.quarantine AS q SET old_row = {new_row} FROM {kept} AS o "
+                "JOIN {keys} AS k ON {k_is_o} JOIN {new} AS n ON {n_is_o} "
+                "WHERE o.is_first AND NOT k.theirs AND q.id = o.kept_id "
+                "AND q.operation IN ('update', 'delete') AND q.old_row IS NULL",
+                table,
+                new_row=table.as_json("n"),
+            )
         self._own.execute("SET LOCAL enable_nestloop = on")
 
     def keep_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
@@ -244,11 +267,20 @@ class Replacement:
                 "WHERE (n.nth IS NULL OR {old_text} <> {new_text}) "
                 "AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key AS d WHERE d.schema_name = {schema} "
                 "AND d.table_name = {name} AND d.key = {row_key})",
-                table, same=same, nth=nth, old_text=old, new_text=new, select=rows.select(table.shared.columns),
-                batch=sql.Literal(batch), node=sql.Literal(source.node), term=sql.Literal(source.term),
-                row_key=table.as_json("o", table.shared.key), row=table.as_json("o"), new_row=table.as_json("n"),
+                table,
+                same=same,
+                nth=nth,
+                old_text=old,
+                new_text=new,
+                select=rows.select(table.shared.columns),
+                batch=sql.Literal(batch),
+                node=sql.Literal(source.node),
+                term=sql.Literal(source.term),
+                row_key=table.as_json("o", table.shared.key),
+                row=table.as_json("o"),
+                new_row=table.as_json("n"),
                 found=sql.Literal(FOUND_BY_COMPARISON),
-            )  # fmt: skip
+            )
         return kept
 
     def apply(self) -> None:
@@ -280,28 +312,39 @@ class Replacement:
         """Delete and update. A row that is deleted to be inserted again keeps its local columns."""
         shared, rows, local, pinned = table.shared, table.ours, table.here.local, table.here.pinned
         self._run("CREATE INDEX ON {new} ({key})", table)
-        self._run("CREATE TEMP TABLE {saved} ON COMMIT DROP AS {select} WITH NO DATA", table,
-                  select=rows.select(shared.key + local))
+        self._run(
+            "CREATE TEMP TABLE {saved} ON COMMIT DROP AS {select} WITH NO DATA",
+            table,
+            select=rows.select(shared.key + local),
+        )
         self._run(
             "WITH gone AS (DELETE FROM {only} AS t WHERE {touched} AND NOT EXISTS (SELECT FROM {new} AS n "
-            "WHERE {n_is_t} AND {before} = {after}) RETURNING {to_save}) INSERT INTO {saved} SELECT * FROM gone", table,
-            before=row_text(rows.stored("t", pinned)), after=row_text(rows.fields("n", pinned)),
+            "WHERE {n_is_t} AND {before} = {after}) RETURNING {to_save}) INSERT INTO {saved} SELECT * FROM gone",
+            table,
+            before=row_text(rows.stored("t", pinned)),
+            after=row_text(rows.fields("n", pinned)),
             to_save=listed(rows.stored("t", shared.key + local)),
-        )  # fmt: skip
+        )
         # Mirrored columns are always set: the trigger swaps whatever they hold.
         if others := [name for name in shared.columns if name not in pinned or shared.swapped(name) != name]:
             self.rows += self._run(
                 "UPDATE {only} AS t SET ({others}) = ROW ({n_others}) FROM {new} AS n WHERE {n_is_t} "
-                "AND {before} <> {after}", table, others=identifiers(others), n_others=listed(rows.fields("n", others)),
-                before=row_text(rows.stored("t", others)), after=row_text(rows.fields("n", others)),
-            )  # fmt: skip
+                "AND {before} <> {after}",
+                table,
+                others=identifiers(others),
+                n_others=listed(rows.fields("n", others)),
+                before=row_text(rows.stored("t", others)),
+                after=row_text(rows.fields("n", others)),
+            )
         if local:
             self._run("ANALYZE {saved}", table)
             self.rows += self._run(
                 "INSERT INTO {table} ({columns}, {local}) OVERRIDING SYSTEM VALUE "
-                "SELECT {n_columns}, {o_local} FROM {saved} AS o JOIN {new} AS n ON {n_is_o}", table,
-                local=identifiers(local), o_local=listed(rows.fields("o", local)),
-            )  # fmt: skip
+                "SELECT {n_columns}, {o_local} FROM {saved} AS o JOIN {new} AS n ON {n_is_o}",
+                table,
+                local=identifiers(local),
+                o_local=listed(rows.fields("o", local)),
+            )
 
     def _touched(self) -> list[tuple[Name, _Table]]:
         return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
@@ -312,8 +355,11 @@ class Replacement:
             table = self._tables[name]
             if name not in self._raw:
                 self._raw.add(name)
-                self._run("CREATE TEMP TABLE {raw} ON COMMIT DROP AS SELECT {key}, true AS ours FROM {source} AS o "
-                          "WITH NO DATA", table)
+                self._run(
+                    "CREATE TEMP TABLE {raw} ON COMMIT DROP AS SELECT {key}, true AS ours FROM {source} AS o "
+                    "WITH NO DATA",
+                    table,
+                )
             statement = table.statement("COPY {raw} FROM STDIN")
             with self._own.cursor() as cursor, cursor.copy(statement) as copy:
                 for ours, key in held:
@@ -331,15 +377,21 @@ class Replacement:
         into = table.statement("{new}" if known else "{table} ({columns})")
         query = table.statement(
             "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
-            "AS k GROUP BY part", size=sql.Literal(FETCH), known=sql.Literal(known),
+            "AS k GROUP BY part",
+            size=sql.Literal(FETCH),
+            known=sql.Literal(known),
             arrays=listed(sql.SQL("array_agg({})::text").format(text(column)) for column in rows.key("k")),
-        )  # fmt: skip
+        )
         with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
             cursor.itersize = 1
             cursor.execute(query)
             for keys in cursor:
-                count += self._copy(sql.SQL("(SELECT n.* FROM {} AS k JOIN {} AS n ON {})").format(
-                    rows.keys(keys), rows.source, rows.same(rows.key("k"), rows.key("n"))), into)
+                count += self._copy(
+                    sql.SQL("(SELECT n.* FROM {} AS k JOIN {} AS n ON {})").format(
+                        rows.keys(keys), rows.source, rows.same(rows.key("k"), rows.key("n"))
+                    ),
+                    into,
+                )
         return count
 
     def _copy(self, query: sql.Composed, into: sql.Composed) -> int:

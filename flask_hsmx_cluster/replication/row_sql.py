@@ -46,7 +46,8 @@ class Rows:
     def select(self, columns: Sequence[str]) -> sql.Composed:
         """Return a query for these columns of the shared rows. It ends with its WHERE, and calls the table ``t``."""
         return sql.SQL("SELECT {} FROM {} AS t WHERE {}").format(
-            self.renamed(self.stored("t", columns), columns), self._stored.only, self.condition)
+            self.renamed(self.stored("t", columns), columns), self._stored.only, self.condition
+        )
 
     def stored(self, alias: str, columns: Iterable[str]) -> Fields:
         """Return columns of the table itself."""
@@ -73,7 +74,9 @@ class Rows:
         """Return a subquery of keys. ``arrays`` has the text values of each key column."""
         return sql.SQL("(SELECT {} FROM unnest({}) AS given ({}))").format(
             self.renamed(self.parsed(self.key("given")), self.table.key),
-            listed(sql.SQL("{}::text[]").format(array) for array in arrays), listed(self.key("")))
+            listed(sql.SQL("{}::text[]").format(array) for array in arrays),
+            listed(self.key("")),
+        )
 
     def same(self, first: Fields, other: Fields) -> sql.Composed:
         """Return the condition that two keys are equal."""
@@ -82,8 +85,10 @@ class Rows:
     def ordered(self, first: Fields, sign: str, other: Fields) -> sql.Composable:
         """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
         if len({kind.operators for kind in self._types}) == 1:
-            left, right = (listed(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
-                           for key in (first, other))
+            left, right = (
+                listed(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
+                for key in (first, other)
+            )
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
         # A comparison of rows takes all operators from one schema.
         condition = self._compare(first, sign, other)[-1]
@@ -93,8 +98,10 @@ class Rows:
         return condition
 
     def _compare(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
-        return [sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
-                for kind, left, right in zip(self._types, first, other, strict=True)]
+        return [
+            sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
+            for kind, left, right in zip(self._types, first, other, strict=True)
+        ]
 
 
 def listed(parts: Iterable[sql.Composable]) -> sql.Composed:
@@ -129,8 +136,11 @@ def checked_once(there: SharedTable, here: SharedTable) -> list[int]:
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
     """
     passed = {check for relation in there.relations for check in relation.checks}
-    return [relation.oid for relation in here.relations
-            if not all(relation.checks.values()) and passed >= set(relation.checks)]
+    return [
+        relation.oid
+        for relation in here.relations
+        if not all(relation.checks.values()) and passed >= set(relation.checks)
+    ]
 
 
 @contextmanager
@@ -145,5 +155,8 @@ def unchecked(own: Connection, there: SharedTable, here: SharedTable) -> Iterato
         own.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(here.only))
         own.execute("UPDATE pg_class SET relchecks = 0 WHERE oid = ANY(%s::oid[])", (relations,))
         yield
-        own.execute("UPDATE pg_class c SET relchecks = (SELECT count(*) FROM pg_constraint "
-                    "WHERE conrelid = c.oid AND contype = 'c') WHERE oid = ANY(%s::oid[])", (relations,))
+        own.execute(
+            "UPDATE pg_class c SET relchecks = (SELECT count(*) FROM pg_constraint "
+            "WHERE conrelid = c.oid AND contype = 'c') WHERE oid = ANY(%s::oid[])",
+            (relations,),
+        )

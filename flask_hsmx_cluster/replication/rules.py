@@ -81,18 +81,28 @@ def rules_where(local: str) -> tuple[Rule, ...]:
         Rule("language language_settings", Local(Sentence("the language is set on each gateway"))),
         Rule("licence licence_* license license_*", Local(Sentence("a licence belongs to one gateway"))),
         Rule("performance performance_*", Local(Sentence("performance limits depend on each gateway's hardware"))),
-        Rule("certificate certificates certificate_* ssl_*",
-             Local(Sentence("SSL certificates are installed on each gateway"))),
+        Rule(
+            "certificate certificates certificate_* ssl_*",
+            Local(Sentence("SSL certificates are installed on each gateway")),
+        ),
         Rule("firewall firewall_*", Local(Sentence("each gateway has its own firewall"))),
-        Rule("backup backups backup_*",
-             Local(Sentence("each gateway makes its own data backups, with its own settings"))),
+        Rule(
+            "backup backups backup_*", Local(Sentence("each gateway makes its own data backups, with its own settings"))
+        ),
         Rule(f"{local}_address {local}_addresses", Local(own)),
-        Rule("interface interfaces interface_address interface_addresses network_interface network_interfaces",
-             Shared(rows=f"kind <> '{local}'", why=Sentence("%(own)s; all other rows are shared", own=own))),
-        Rule("virtual_ip virtual_ips ip_alias ip_aliases pppoe pppoe_*",
-             Shared(why=Sentence("virtual IPs, aliases and PPPoE connections are shared, and only the active gateway "
-                                 "uses them"))),
-    )  # fmt: skip
+        Rule(
+            "interface interfaces interface_address interface_addresses network_interface network_interfaces",
+            Shared(rows=f"kind <> '{local}'", why=Sentence("%(own)s; all other rows are shared", own=own)),
+        ),
+        Rule(
+            "virtual_ip virtual_ips ip_alias ip_aliases pppoe pppoe_*",
+            Shared(
+                why=Sentence(
+                    "virtual IPs, aliases and PPPoE connections are shared, and only the active gateway uses them"
+                )
+            ),
+        ),
+    )
 
 
 #: The rules for the default of ``HSMX_CLUSTER_LOCAL_INTERFACES``.

@@ -399,11 +399,18 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
     with failures(Sentence("The cluster's tables cannot be created")), connection.transaction():
         present = version(connection)
         if present > len(STEPS):
-            raise DatabaseFailure(Sentence("The cluster's tables in the database have version %(present)s, but this "
-                                           "firmware supports only version %(count)s.", present=present,
-                                           count=len(STEPS)),
-                                  Sentence("Install the newer firmware again. To go back to this firmware, first leave "
-                                           "the cluster with the newer one."))
+            raise DatabaseFailure(
+                Sentence(
+                    "The cluster's tables in the database have version %(present)s, but this "
+                    "firmware supports only version %(count)s.",
+                    present=present,
+                    count=len(STEPS),
+                ),
+                Sentence(
+                    "Install the newer firmware again. To go back to this firmware, first leave "
+                    "the cluster with the newer one."
+                ),
+            )
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_FUNCTIONS)
@@ -425,8 +432,9 @@ def let_owners_read(connection: Connection) -> None:
     readers = identifiers(name for (name,) in connection.execute(_OWNERS, (list(PUBLICATIONS),)))
     ours = connection.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster($|_aside)'").fetchall()
     for right in ("USAGE ON", "SELECT ON ALL TABLES IN", "SELECT ON ALL SEQUENCES IN"):
-        connection.execute(sql.SQL("GRANT {} SCHEMA {} TO {}").format(
-            sql.SQL(right), identifiers(name for (name,) in ours), readers))
+        connection.execute(
+            sql.SQL("GRANT {} SCHEMA {} TO {}").format(sql.SQL(right), identifiers(name for (name,) in ours), readers)
+        )
 
 
 def version(connection: Connection) -> int:

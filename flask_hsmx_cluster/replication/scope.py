@@ -104,8 +104,9 @@ class TableScope:
         if self.kind == "local" and (self.rows or self.columns or self.mirrored):
             raise self.wrong("kind", "a local table has no shared rows, columns or mirrored pairs.")
         if self.kind == "bulk" and self.rows:
-            raise self.wrong("rows", "a bulk table cannot have a row condition.",
-                             "Share all its rows, or do not declare it bulk.")
+            raise self.wrong(
+                "rows", "a bulk table cannot have a row condition.", "Share all its rows, or do not declare it bulk."
+            )
         self._check_rows()
         self._check_columns()
 
@@ -133,16 +134,22 @@ class TableScope:
         check_name(self.schema, "schema")
         check_name(self.table, "table")
         if self.schema.startswith("pg_") or self.schema in ("information_schema", "hsmx_cluster"):
-            raise self.wrong("schema", "this schema belongs to PostgreSQL or to the cluster.",
-                             "Leave its tables out of the models.")
+            raise self.wrong(
+                "schema", "this schema belongs to PostgreSQL or to the cluster.", "Leave its tables out of the models."
+            )
         for field in ("columns", "key", "sequences", "mirrored", "local", "label"):
             if not isinstance(getattr(self, field), tuple) or len(getattr(self, field)) > MAX_COLUMNS:
                 raise self.wrong(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
         for pair in self.mirrored:
             if not isinstance(pair, tuple) or len(pair) != 2:
                 raise self.wrong("mirrored", "must be a tuple of pairs of columns.")
-        named = {"columns": self.columns, "key": self.key, "mirrored": sum(self.mirrored, ()), "local": self.local,
-                 "label": self.label}  # fmt: skip
+        named = {
+            "columns": self.columns,
+            "key": self.key,
+            "mirrored": sum(self.mirrored, ()),
+            "local": self.local,
+            "label": self.label,
+        }
         for field, names in named.items():
             for name in names:
                 check_name(name, f"{self.name}, {field}")
@@ -157,16 +164,20 @@ class TableScope:
             columns = condition_columns(self.rows) if self.rows else ()
         except ValueError as error:
             raise self.wrong(
-                "rows", f"{error} in {self.rows!r:.80}.",
-                "Use columns, literals, comparisons, IN, IS NULL, AND, OR, NOT and parentheses.") from None
+                "rows",
+                f"{error} in {self.rows!r:.80}.",
+                "Use columns, literals, comparisons, IN, IS NULL, AND, OR, NOT and parentheses.",
+            ) from None
         if self.rows and not columns:
             raise self.wrong("rows", "the condition names no column.")
         for column in columns:
             if column not in self.key:
                 raise self.wrong(
-                    "rows", f"the column {column!r} is not in the table's key, so that no UPDATE could be published "
+                    "rows",
+                    f"the column {column!r} is not in the table's key, so that no UPDATE could be published "
                     f"({self.why or 'rows: ' + self.rows}).",
-                    "Add it to the primary key, or name a unique key that contains it with Shared(key=...).")
+                    "Add it to the primary key, or name a unique key that contains it with Shared(key=...).",
+                )
 
     def _check_columns(self) -> None:
         pairs = sum(self.mirrored, ())
@@ -255,7 +266,8 @@ def check_name(name: object, what: str) -> None:
     if not isinstance(name, str) or not name.isprintable() or not 0 < len(name.encode()) <= _MAX_NAME:
         raise ConfigError(
             f"{what}: {name!r:.80} is not a printable name of at most {_MAX_NAME} bytes.",
-            "Rename it, or leave the table out of the models.")
+            "Rename it, or leave the table out of the models.",
+        )
 
 
 def condition_columns(condition: str) -> tuple[str, ...]:
@@ -293,7 +305,7 @@ def _tokens(condition: str) -> Iterator[tuple[str, str]]:
     while start < len(condition):
         found = _TOKEN.match(condition, start)
         if found is None:
-            raise ValueError(f"{condition[start:start + 20].strip()!r}")
+            raise ValueError(f"{condition[start : start + 20].strip()!r}")
         kind, text = str(found.lastgroup), found[str(found.lastgroup)]
         if kind == "name" and text.lower() in _WORDS:
             kind = "word"

@@ -118,9 +118,14 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
 def of_table(connection: Connection, oid: int) -> list[str]:
     """Return the likely search path of a table's writers: its owner's, its own schema, then the host's others."""
     owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
-    schemas = [name for (name,) in connection.execute(
-        f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
-        "ORDER BY n.oid <> c.relnamespace, 1".encode(), (oid,))]
+    schemas = [
+        name
+        for (name,) in connection.execute(
+            f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
+            "ORDER BY n.oid <> c.relnamespace, 1".encode(),
+            (oid,),
+        )
+    ]
     path = [name for name in _configured(connection, owner) if name in schemas]
     return list(dict.fromkeys([*path, *schemas] if schemas[0] in path else [schemas[0], *path, *schemas]))
 
@@ -128,9 +133,10 @@ def of_table(connection: Connection, oid: int) -> list[str]:
 def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that let an apply worker run the functions of these tables."""
     given = {
-        "tables": [table.oid for table in tables], "local": [name for table in tables for name in table.local],
+        "tables": [table.oid for table in tables],
+        "local": [name for table in tables for name in table.local],
         "role": APPLY_ROLE,
-    }  # fmt: skip
+    }
     for function, table in connection.execute(_UNPINNED.encode(), given).fetchall():
         # The cluster's schema at the end marks the setting as the cluster's.
         path = identifiers([*of_table(connection, table), "pg_temp", SCHEMA])
@@ -154,8 +160,10 @@ def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]
 
     A function with a setting is not inlined. A session that has cached the other form would no longer use the index.
     """
-    return [sql.SQL("ALTER INDEX {} RESET (autovacuum_enabled)").format(sql.SQL(name))
-            for (name,) in connection.execute(_INDEXES, (function,))]
+    return [
+        sql.SQL("ALTER INDEX {} RESET (autovacuum_enabled)").format(sql.SQL(name))
+        for (name,) in connection.execute(_INDEXES, (function,))
+    ]
 
 
 def _configured(connection: Connection, role: str) -> list[str]:

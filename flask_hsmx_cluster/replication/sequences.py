@@ -187,11 +187,28 @@ class _Sequence:
         # Without an index a whole table is read: only while the peer has reported no position.
         unknown = sql.SQL("NOT EXISTS (SELECT FROM hsmx_cluster.sequence_position WHERE name = {})").format(self.label)
         query = sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5} AND {6})")
-        return sql.SQL("{}({})").format(sql.SQL(of_all), listed([sql.SQL("NULL::int8"), *(
-            # The very last number is left out: hosts use it as a mark.
-            query.format(sql.SQL(last), sql.Identifier(column.name), sql.Identifier(*column.table), numbering.least,
-                         numbering.most, numbering.end, column.indexed or unknown)
-            for column in self.columns if column.most is not None)]))
+        return sql.SQL("{}({})").format(
+            sql.SQL(of_all),
+            listed(
+                [
+                    sql.SQL("NULL::int8"),
+                    *(
+                        # The very last number is left out: hosts use it as a mark.
+                        query.format(
+                            sql.SQL(last),
+                            sql.Identifier(column.name),
+                            sql.Identifier(*column.table),
+                            numbering.least,
+                            numbering.most,
+                            numbering.end,
+                            column.indexed or unknown,
+                        )
+                        for column in self.columns
+                        if column.most is not None
+                    ),
+                ]
+            ),
+        )
 
 
 class Sequences:
@@ -206,10 +223,20 @@ class Sequences:
         own = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in self._all)
         self._read, self._read_own = (
             sql.SQL("SELECT ARRAY[{}]::int8[], ARRAY[{}]::int8[]").format(own, listed(used)).as_bytes(connection)
-            for used in ([sequence.used() for sequence in self._all], [sql.NULL] * len(self._all)))
-        self._report = sql.SQL(_REPORT).format(listed(
-            sql.SQL(_POSITION).format(sequence.label, sql.Identifier(*sequence.name), step=sequence.numbering.step)
-            for sequence in self._all)).as_bytes(connection)
+            for used in ([sequence.used() for sequence in self._all], [sql.NULL] * len(self._all))
+        )
+        self._report = (
+            sql.SQL(_REPORT)
+            .format(
+                listed(
+                    sql.SQL(_POSITION).format(
+                        sequence.label, sql.Identifier(*sequence.name), step=sequence.numbering.step
+                    )
+                    for sequence in self._all
+                )
+            )
+            .as_bytes(connection)
+        )
 
     @property
     def all_visible(self) -> bool:
@@ -242,18 +269,28 @@ class Sequences:
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
         """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
         hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
-        mentioned = {(oid, sequence.oid) for oids, text in connection.execute(_CALLED) if "nextval" in text
-                     for sequence in hidden if sequence.name[1].lower() in text for oid in oids}
+        mentioned = {
+            (oid, sequence.oid)
+            for oids, text in connection.execute(_CALLED)
+            if "nextval" in text
+            for sequence in hidden
+            if sequence.name[1].lower() in text
+            for oid in oids
+        }
         present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
         trigger = sql.Identifier(SEQUENCE_TRIGGER)
         for table in tables:
-            given = [f"{sequence.oid} {sequence.numbering.slack}" for sequence in hidden
-                     if (table.oid, sequence.oid) in mentioned or _feeds(sequence, table)]
+            given = [
+                f"{sequence.oid} {sequence.numbering.slack}"
+                for sequence in hidden
+                if (table.oid, sequence.oid) in mentioned or _feeds(sequence, table)
+            ]
             for relation in table.relations if given else ():
                 if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
-                    yield sql.SQL("CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
-                                  "EXECUTE FUNCTION hsmx_cluster.tell_sequences({})").format(
-                        trigger, relation.identifier, listed(map(sql.Literal, given)))
+                    yield sql.SQL(
+                        "CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
+                        "EXECUTE FUNCTION hsmx_cluster.tell_sequences({})"
+                    ).format(trigger, relation.identifier, listed(map(sql.Literal, given)))
         for name, _ in present.values():
             yield sql.SQL("DROP TRIGGER {} ON {}").format(trigger, sql.SQL(name))
 
@@ -273,9 +310,10 @@ class Sequences:
         for name, value in connection.execute(_REPORTED, prepare=True).fetchall():
             reported[name].append(value)
         targets = {
-            sequence.oid: target for sequence, here, stored in zip(self._all, own, used, strict=True)
+            sequence.oid: target
+            for sequence, here, stored in zip(self._all, own, used, strict=True)
             if (target := sequence.numbering.target(here, stored, reported[sequence.label], leap)) is not None
-        }  # fmt: skip
+        }
         if targets:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
         return len(targets)
@@ -307,14 +345,26 @@ def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
             continue
         fits = [column.most for column in columns if column.most is not None]
         known = bool(columns) and not by_model
-        yield _Sequence(oid, (schema, name), Numbering(
-            start, step, max([least, *(-limit - 1 for limit in fits)]), min([most, *fits]), cycles,
-            visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
-            all_shared=known and all(column.table in whole for column in columns),
-        ), tuple(columns))  # fmt: skip
+        yield _Sequence(
+            oid,
+            (schema, name),
+            Numbering(
+                start,
+                step,
+                max([least, *(-limit - 1 for limit in fits)]),
+                min([most, *fits]),
+                cycles,
+                visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
+                all_shared=known and all(column.table in whole for column in columns),
+            ),
+            tuple(columns),
+        )
 
 
 def _feeds(sequence: _Sequence, table: SharedTable) -> bool:
     declared = table.wanted.declared.sequences if table.wanted.declared else ()
-    return sequence.label in declared or sequence.name[1] in declared or any(
-        column.table == (table.schema, table.name) for column in sequence.columns)
+    return (
+        sequence.label in declared
+        or sequence.name[1] in declared
+        or any(column.table == (table.schema, table.name) for column in sequence.columns)
+    )

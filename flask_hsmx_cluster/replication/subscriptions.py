@@ -134,9 +134,10 @@ def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the statements that the shared tables still need to be replicated."""
     tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
     return [
-        *replica_identity.changes(connection, tables), *search_path.changes(connection, tables),
+        *replica_identity.changes(connection, tables),
+        *search_path.changes(connection, tables),
         *Sequences(connection, scope).changes(connection, tables),
-    ]  # fmt: skip
+    ]
 
 
 def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
@@ -274,9 +275,7 @@ def _drop_slot(connection: Connection, name: str) -> None:
 # Subscriptions -----------------------------------------------------------------------------------------------------
 
 
-def subscribe(
-    connection: Connection, conninfo: str, scope: Scope, own_id: str, *, enabled: bool = True
-) -> None:
+def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, *, enabled: bool = True) -> None:
     """Subscribe to the peer, using its existing slots.
 
     :param conninfo: libpq's connection string to the other gateway, sync link first, backup second.
@@ -350,8 +349,10 @@ def streams(connection: Connection) -> list[Stream]:
         (list(PUBLICATIONS_OF),),
         prepare=True,
     ).fetchall()
-    return [Stream(name, on, pid, lsn or "0/0", reported or "0/0", *errors)
-            for name, on, pid, lsn, reported, *errors in rows]
+    return [
+        Stream(name, on, pid, lsn or "0/0", reported or "0/0", *errors)
+        for name, on, pid, lsn, reported, *errors in rows
+    ]
 
 
 def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
@@ -392,8 +393,11 @@ def forget_subscriptions(connection: Connection) -> None:
     with failures(Sentence("A subscription cannot be dropped")), connection.transaction():
         for stream in streams(connection):
             name = sql.Identifier(stream.name)
-            for statement in ("ALTER SUBSCRIPTION {} DISABLE", "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
-                              "DROP SUBSCRIPTION {}"):
+            for statement in (
+                "ALTER SUBSCRIPTION {} DISABLE",
+                "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
+                "DROP SUBSCRIPTION {}",
+            ):
                 connection.execute(sql.SQL(statement).format(name))
 
 
@@ -473,7 +477,6 @@ class Launcher:
         connection.execute(_TERMINATE_LAUNCHER)
         self._since = at + LAUNCHER_RESTART_S
         log.info("PostgreSQL starts no replication worker: restarting its launcher")
-
 
 
 @dataclass

@@ -77,11 +77,13 @@ def present_scope(connection: Connection, declared: Scope) -> Scope:
     there = describe(connection, of_scope(scope))
     partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
     sent = {(table.schema, table.table): table.columns for table in published(connection, PUBLICATIONS)}
-    return Scope(tuple(
-        entry if entry.kind == "local" else _with_current_columns(entry, there[name], sent.get(name))
-        for entry in scope.tables
-        if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in there)
-    ))
+    return Scope(
+        tuple(
+            entry if entry.kind == "local" else _with_current_columns(entry, there[name], sent.get(name))
+            for entry in scope.tables
+            if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in there)
+        )
+    )
 
 
 def _inheriting(connection: Connection, scope: Scope) -> Iterator[TableScope]:
@@ -117,20 +119,27 @@ def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layou
     """Return the shared tables' layouts by their declared names."""
     scope = located(connection, declared)
     found = layouts(connection, of_scope(scope))
-    return {entry.name: replace(found[real.name], name=entry.name)
-            for entry, real in zip(declared.tables, scope.tables, strict=True) if real.name in found}
+    return {
+        entry.name: replace(found[real.name], name=entry.name)
+        for entry, real in zip(declared.tables, scope.tables, strict=True)
+        if real.name in found
+    }
 
 
 def _layout(table: SharedTable) -> Layout:
     unique = (f"UNIQUE {index.definition}" for index in table.indexes if index.unique and not index.primary)
     return Layout(
         f"{table.schema}.{table.name}",
-        tuple(ColumnLayout(one_line(name), column.declared, name in table.columns, column.required, column.filled,
-                     column.generated) for name, column in table.every.items()),
+        tuple(
+            ColumnLayout(
+                one_line(name), column.declared, name in table.columns, column.required, column.filled, column.generated
+            )
+            for name, column in table.every.items()
+        ),
         () if table.by_whole_row else table.key,
         tuple(sorted({one_line(text) for text in (*unique, *table.checks)})),
         tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
-    )  # fmt: skip
+    )
 
 
 def shared_bytes(connection: Connection, scope: Scope) -> int:
@@ -170,17 +179,34 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         for table in found:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
-            yield Finding("table_constraint",
-                          Sentence("The constraint %(name)s of %(owner)s is NOT VALID, so copying old rows may fail.",
-                                   name=name, owner=owner),
-                          Sentence("Correct the rows that violate it, then run: ALTER %(owner)s VALIDATE CONSTRAINT "
-                                   "%(name)s", owner=owner, name=name))
+            yield Finding(
+                "table_constraint",
+                Sentence(
+                    "The constraint %(name)s of %(owner)s is NOT VALID, so copying old rows may fail.",
+                    name=name,
+                    owner=owner,
+                ),
+                Sentence(
+                    "Correct the rows that violate it, then run: ALTER %(owner)s VALIDATE CONSTRAINT %(name)s",
+                    owner=owner,
+                    name=name,
+                ),
+            )
         for name, trigger in connection.execute(_TRIGGERS, (list(relations.values()), SCHEMA)).fetchall():
-            yield Finding("table_trigger",
-                          Sentence("The trigger %(trigger)s of %(name)s would also run on the passive gateway.",
-                                   trigger=trigger, name=name),
-                          Sentence("To run it only on the gateway that writes the row: ALTER TABLE %(name)s ENABLE "
-                                   "TRIGGER %(trigger)s", name=name, trigger=trigger))
+            yield Finding(
+                "table_trigger",
+                Sentence(
+                    "The trigger %(trigger)s of %(name)s would also run on the passive gateway.",
+                    trigger=trigger,
+                    name=name,
+                ),
+                Sentence(
+                    "To run it only on the gateway that writes the row: ALTER TABLE %(name)s ENABLE "
+                    "TRIGGER %(trigger)s",
+                    name=name,
+                    trigger=trigger,
+                ),
+            )
 
 
 def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
@@ -188,23 +214,32 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     yield from declared.findings
     with failures(Sentence("The database's tables cannot be inspected")):
         known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
-        unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
-                   if (schema, name) not in known and not isinstance(rule_for(name), Local)]
+        unknown = [
+            one_line(f"{schema}.{name}")
+            for schema, name in connection.execute(_STORED.encode())
+            if (schema, name) not in known and not isinstance(rule_for(name), Local)
+        ]
         if unknown:
             names = ", ".join(unknown[:MAX_NAMES_SHOWN])
             if len(unknown) > MAX_NAMES_SHOWN:
                 names = Sentence("%(names)s and %(n)s more", names=names, n=len(unknown) - MAX_NAMES_SHOWN)
-            yield Finding("table_unknown",
-                          Sentence("These tables have no model or declaration and are not replicated: %(names)s.",
-                                   names=names),
-                          Sentence("Pass your models to HSMXCluster (metadata=Base.metadata), or declare each table: "
-                                   "scope={'name': 'shared'} or 'local'. A materialized view is local: refresh it on "
-                                   "both gateways."),
-                          blocking=not declared.tables)
+            yield Finding(
+                "table_unknown",
+                Sentence("These tables have no model or declaration and are not replicated: %(names)s.", names=names),
+                Sentence(
+                    "Pass your models to HSMXCluster (metadata=Base.metadata), or declare each table: "
+                    "scope={'name': 'shared'} or 'local'. A materialized view is local: refresh it on "
+                    "both gateways."
+                ),
+                blocking=not declared.tables,
+            )
         if fetch_one(connection, _LARGE_OBJECTS):
-            yield Finding("database_large_objects",
-                          Sentence("The database has large objects. They are not replicated."),
-                          Sentence("Store data that both gateways need in bytea columns."), blocking=False)
+            yield Finding(
+                "database_large_objects",
+                Sentence("The database has large objects. They are not replicated."),
+                Sentence("Store data that both gateways need in bytea columns."),
+                blocking=False,
+            )
 
 
 def _missing(connection: Connection, schema: str, name: str) -> Finding:
@@ -213,38 +248,67 @@ def _missing(connection: Connection, schema: str, name: str) -> Finding:
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
         schemas = ", ".join(others[:MAX_NAMES_SHOWN])
         text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
-        remedy = Sentence("Set the schema in the table's model, or for its owner: ALTER ROLE ... SET search_path. "
-                          "Otherwise: %(remedy)s", remedy=remedy)
+        remedy = Sentence(
+            "Set the schema in the table's model, or for its owner: ALTER ROLE ... SET search_path. "
+            "Otherwise: %(remedy)s",
+            remedy=remedy,
+        )
     return Finding("table_missing", text, remedy)
 
 
 def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
     if unlogged := [relation for relation in table.relations if not relation.logged]:
-        yield Finding("table_kind",
-                      Sentence("%(schema)s.%(name)s is not an ordinary, logged table.", schema=unlogged[0].schema,
-                               name=unlogged[0].name),
-                      Sentence("Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET "
-                               "LOGGED.", name=name))
+        yield Finding(
+            "table_kind",
+            Sentence(
+                "%(schema)s.%(name)s is not an ordinary, logged table.",
+                schema=unlogged[0].schema,
+                name=unlogged[0].name,
+            ),
+            Sentence(
+                "Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.", name=name
+            ),
+        )
         return
     if table.by_whole_row and (columns := replica_identity.left_out(connection, table)):
-        yield Finding("table_identity",
-                      Sentence("%(name)s has no usable key, and its column %(columns)s is local, swapped or generated. "
-                               "PostgreSQL cannot replicate an UPDATE or DELETE on it.", name=name, columns=columns[0]),
-                      Sentence("Add a primary key, or a unique constraint on shared NOT NULL columns that is not "
-                               "deferrable."))
+        yield Finding(
+            "table_identity",
+            Sentence(
+                "%(name)s has no usable key, and its column %(columns)s is local, swapped or generated. "
+                "PostgreSQL cannot replicate an UPDATE or DELETE on it.",
+                name=name,
+                columns=columns[0],
+            ),
+            Sentence("Add a primary key, or a unique constraint on shared NOT NULL columns that is not deferrable."),
+        )
     for column in (table.every[shared] for shared in table.columns):
         if column.name in table.filtered_by and not column.type.portable:
-            yield Finding("table_rows",
-                          Sentence("The shared rows of %(name)s are selected by %(column)s, which has the type "
-                                   "%(declared)s. PostgreSQL can only filter rows by built-in types.", name=name,
-                                   column=column.name, declared=column.declared),
-                          Sentence("Use a text column, for example Enum(native_enum=False)."))
+            yield Finding(
+                "table_rows",
+                Sentence(
+                    "The shared rows of %(name)s are selected by %(column)s, which has the type "
+                    "%(declared)s. PostgreSQL can only filter rows by built-in types.",
+                    name=name,
+                    column=column.name,
+                    declared=column.declared,
+                ),
+                Sentence("Use a text column, for example Enum(native_enum=False)."),
+            )
         if column.type.holds_oids:
-            statement = sql.SQL("ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})").format(
-                table.identifier, sql.Identifier(column.name)).as_string(connection)
-            yield Finding("table_large_objects",
-                          Sentence("%(name)s.%(column)s can refer to large objects. They are not replicated and would "
-                                   "be missing after a failover.", name=name, column=column.name),
-                          Sentence("Declare the column local, or run: %(statement)s", statement=statement),
-                          blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS))
+            statement = (
+                sql.SQL("ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})")
+                .format(table.identifier, sql.Identifier(column.name))
+                .as_string(connection)
+            )
+            yield Finding(
+                "table_large_objects",
+                Sentence(
+                    "%(name)s.%(column)s can refer to large objects. They are not replicated and would "
+                    "be missing after a failover.",
+                    name=name,
+                    column=column.name,
+                ),
+                Sentence("Declare the column local, or run: %(statement)s", statement=statement),
+                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS),
+            )

@@ -95,10 +95,18 @@ def differences(
         if name in passive:
             found += _Pair(layout, passive[name], active_name, passive_name).findings()
         else:
-            found.append(Finding("schema_table_missing",
-                                 Sentence("%(active_name)s shares the table %(name)s, but %(passive_name)s does not "
-                                          "have it.", active_name=active_name, name=name, passive_name=passive_name),
-                                 migrate(passive_name)))
+            found.append(
+                Finding(
+                    "schema_table_missing",
+                    Sentence(
+                        "%(active_name)s shares the table %(name)s, but %(passive_name)s does not have it.",
+                        active_name=active_name,
+                        name=name,
+                        passive_name=passive_name,
+                    ),
+                    migrate(passive_name),
+                )
+            )
     return found
 
 
@@ -130,83 +138,147 @@ class _Pair:
 
     def _missing(self) -> Iterator[Finding]:
         if missing := [name for name in self._sent if name not in self._here]:
-            yield Finding("schema_column_missing",
-                          Sentence("The table %(name)s has no column %(missing)s on %(passive)s, but it does on "
-                                   "%(active)s.", name=self._active.name, missing=", ".join(missing), passive=self._p,
-                                   active=self._a),
-                          migrate(self._p))
+            yield Finding(
+                "schema_column_missing",
+                Sentence(
+                    "The table %(name)s has no column %(missing)s on %(passive)s, but it does on %(active)s.",
+                    name=self._active.name,
+                    missing=", ".join(missing),
+                    passive=self._p,
+                    active=self._a,
+                ),
+                migrate(self._p),
+            )
 
     def _column(self, sent: ColumnLayout, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{sent.name}"
         if here.generated:
-            yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s is computed on %(passive)s and stored on %(active)s.",
-                                   name=name, passive=self._p, active=self._a),
-                          Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."))
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s is computed on %(passive)s and stored on %(active)s.",
+                    name=name,
+                    passive=self._p,
+                    active=self._a,
+                ),
+                Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."),
+            )
         elif sent.type != here.type:
             fits = fits_into(sent.type, here.type)
-            yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s is %(type)s on %(passive)s and %(sent)s on %(active)s.",
-                                   name=name, type=here.type, passive=self._p, sent=sent.type, active=self._a),
-                          Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.",
-                                   active=self._a) if fits
-                          else migrate(self._p),
-                          blocking=not fits)
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s is %(type)s on %(passive)s and %(sent)s on %(active)s.",
+                    name=name,
+                    type=here.type,
+                    passive=self._p,
+                    sent=sent.type,
+                    active=self._a,
+                ),
+                Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a)
+                if fits
+                else migrate(self._p),
+                blocking=not fits,
+            )
         if here.required and not sent.required:
-            yield Finding("schema_column_required",
-                          Sentence("The column %(name)s is nullable on %(active)s but not on %(passive)s. The first "
-                                   "NULL stops replication.", name=name, active=self._a, passive=self._p),
-                          Sentence("Migrate %(active)s soon.", active=self._a), blocking=False)
+            yield Finding(
+                "schema_column_required",
+                Sentence(
+                    "The column %(name)s is nullable on %(active)s but not on %(passive)s. The first "
+                    "NULL stops replication.",
+                    name=name,
+                    active=self._a,
+                    passive=self._p,
+                ),
+                Sentence("Migrate %(active)s soon.", active=self._a),
+                blocking=False,
+            )
 
     def _more(self, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{here.name}"
         if here.required and not here.filled and not here.generated:
-            yield Finding("schema_column_required",
-                          Sentence("The column %(name)s on %(passive)s is NOT NULL and has no default, and %(active)s "
-                                   "does not send it.", name=name, passive=self._p, active=self._a),
-                          Sentence("Give it a default in the database (server_default), or make it nullable."))
+            yield Finding(
+                "schema_column_required",
+                Sentence(
+                    "The column %(name)s on %(passive)s is NOT NULL and has no default, and %(active)s "
+                    "does not send it.",
+                    name=name,
+                    passive=self._p,
+                    active=self._a,
+                ),
+                Sentence("Give it a default in the database (server_default), or make it nullable."),
+            )
         elif here.filled and not here.generated and not self._active.key:
-            yield Finding("schema_column_more",
-                          Sentence("The column %(name)s has a default and exists on %(passive)s only. The table has no "
-                                   "key, so replication stops at the first update or deletion.", name=name,
-                                   passive=self._p),
-                          Sentence("Migrate %(active)s now.", active=self._a))
+            yield Finding(
+                "schema_column_more",
+                Sentence(
+                    "The column %(name)s has a default and exists on %(passive)s only. The table has no "
+                    "key, so replication stops at the first update or deletion.",
+                    name=name,
+                    passive=self._p,
+                ),
+                Sentence("Migrate %(active)s now.", active=self._a),
+            )
         elif here.travels and not here.generated:
-            yield Finding("schema_column_more",
-                          Sentence("The column %(name)s exists on %(passive)s only.", name=name, passive=self._p),
-                          Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.",
-                                   active=self._a),
-                          blocking=False)
+            yield Finding(
+                "schema_column_more",
+                Sentence("The column %(name)s exists on %(passive)s only.", name=name, passive=self._p),
+                Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a),
+                blocking=False,
+            )
 
     def _identity(self) -> Iterator[Finding]:
         # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
             keys = [", ".join(key) or Sentence("no key") for key in (self._active.key, self._passive.key)]
-            yield Finding("schema_key_differs",
-                          Sentence("The key of %(name)s is (%(keys)s) on %(active)s and (%(other_keys)s) on "
-                                   "%(passive)s.", name=self._active.name, keys=keys[0], active=self._a,
-                                   other_keys=keys[1], passive=self._p),
-                          joined([Sentence("Use the same key on both gateways."), migrate(self._p)]))
+            yield Finding(
+                "schema_key_differs",
+                Sentence(
+                    "The key of %(name)s is (%(keys)s) on %(active)s and (%(other_keys)s) on %(passive)s.",
+                    name=self._active.name,
+                    keys=keys[0],
+                    active=self._a,
+                    other_keys=keys[1],
+                    passive=self._p,
+                ),
+                joined([Sentence("Use the same key on both gateways."), migrate(self._p)]),
+            )
 
     def _labels(self) -> Iterator[Finding]:
         here = set(self._passive.labels)
         enums = {column for column, _ in here}
-        if missing := [(column, label) for column, label in self._active.labels
-                       if column in enums and (column, label) not in here]:
+        if missing := [
+            (column, label) for column, label in self._active.labels if column in enums and (column, label) not in here
+        ]:
             column, label = missing[0]
-            yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s.%(column)s allows %(label)s on %(active)s but not on "
-                                   "%(passive)s.", name=self._active.name, column=column, label=repr(label),
-                                   active=self._a, passive=self._p),
-                          migrate(self._p))
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s.%(column)s allows %(label)s on %(active)s but not on %(passive)s.",
+                    name=self._active.name,
+                    column=column,
+                    label=repr(label),
+                    active=self._a,
+                    passive=self._p,
+                ),
+                migrate(self._p),
+            )
 
     def _constraints(self) -> Iterator[Finding]:
         if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
-            yield Finding("schema_constraint_more",
-                          Sentence("The table %(name)s has a constraint on %(passive)s that it lacks on %(active)s: "
-                                   "%(more)s. A row that violates it would stop replication.", name=self._active.name,
-                                   passive=self._p, active=self._a, more=f"{more[0]:.120}"),
-                          Sentence("Migrate %(active)s soon.", active=self._a), blocking=False)
+            yield Finding(
+                "schema_constraint_more",
+                Sentence(
+                    "The table %(name)s has a constraint on %(passive)s that it lacks on %(active)s: "
+                    "%(more)s. A row that violates it would stop replication.",
+                    name=self._active.name,
+                    passive=self._p,
+                    active=self._a,
+                    more=f"{more[0]:.120}",
+                ),
+                Sentence("Migrate %(active)s soon.", active=self._a),
+                blocking=False,
+            )
 
 
 def fits_into(narrow: str, wide: str) -> bool:

@@ -76,8 +76,10 @@ def explained(error: Exception) -> ClusterError:
         return error
     internal = Sentence("an internal error occurred (%(kind)s)", kind=type(error).__name__)
     cause = cause_of(error) if isinstance(error, OSError) else internal
-    return ClusterError(Sentence("The database task failed: %(cause)s.", cause=cause),
-                        Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent"))
+    return ClusterError(
+        Sentence("The database task failed: %(cause)s.", cause=cause),
+        Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent"),
+    )
 
 
 def outcome_of(error: Exception) -> dict[str, Any]:

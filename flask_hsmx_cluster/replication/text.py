@@ -15,7 +15,6 @@ from ..translate import gettext as _
 WRITABLE_WITHIN_S = 5.0
 
 
-
 @dataclass(frozen=True)
 class DataWords:
     """The state of the data in words.
@@ -59,8 +58,12 @@ def describe(status: dict[str, Any]) -> DataWords | None:
         return None
     peer = status["peer"]["name"] if status["peer"] else _("the other gateway")
     if data["problem"]:
-        return DataWords("bad", _("The database cannot be replicated: %(why)s", why=_(data["problem"])),
-                         _(data["remedy"]), facts=_facts(data, peer))
+        return DataWords(
+            "bad",
+            _("The database cannot be replicated: %(why)s", why=_(data["problem"])),
+            _(data["remedy"]),
+            facts=_facts(data, peer),
+        )
     if not data["set_up"]:
         return DataWords("info", _("The database is being set up. This takes a few seconds."))
     if data.get("stale") is not None:
@@ -69,8 +72,11 @@ def describe(status: dict[str, Any]) -> DataWords | None:
         return _active(status, data, peer)
     if status["node"]["role"] == "passive":
         return _passive(data, peer)
-    return DataWords("warn", _("The data is not replicated until the cluster settings are applied on this gateway."),
-                     facts=_facts(data, peer))
+    return DataWords(
+        "warn",
+        _("The data is not replicated until the cluster settings are applied on this gateway."),
+        facts=_facts(data, peer),
+    )
 
 
 def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
@@ -81,34 +87,50 @@ def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
     else:
         age = _("The age of its data is unknown, and the data on %(peer)s may be newer.", peer=peer)
     if not stale["waits"]:
-        return DataWords("bad", " ".join((_("This gateway is active with data that may be outdated."), age)),
-                         _("Switch %(peer)s on. Changes that only %(peer)s has are then moved to quarantine.",
-                           peer=peer),
-                         facts=facts)
+        return DataWords(
+            "bad",
+            " ".join((_("This gateway is active with data that may be outdated."), age)),
+            _("Switch %(peer)s on. Changes that only %(peer)s has are then moved to quarantine.", peer=peer),
+            facts=facts,
+        )
     if stale["left_s"] is None:
         wait = _("It does not take over.")
-        remedy = _("Switch %(peer)s on. If it is broken, replace it, or shorten the wait in the advanced settings.",
-                   peer=peer)
+        remedy = _(
+            "Switch %(peer)s on. If it is broken, replace it, or shorten the wait in the advanced settings.", peer=peer
+        )
     else:
         wait = _("It takes over in %(time)s.", time=words.duration(stale["left_s"]))
         remedy = _("Switch %(peer)s on if you can, so that no data is missing.", peer=peer)
-    return DataWords("bad", " ".join((_("This gateway has started alone."), age, wait)), remedy, facts=facts,
-                     left_s=stale["left_s"])
+    return DataWords(
+        "bad", " ".join((_("This gateway has started alone."), age, wait)), remedy, facts=facts, left_s=stale["left_s"]
+    )
 
 
 def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
     facts = _facts(data, peer)
     if data.get("writable") is False and status["node"]["since_s"] > WRITABLE_WITHIN_S:
-        return DataWords("bad", _("This gateway's database refuses writes."),
-                         _("The gateway retries automatically. Check PostgreSQL on this gateway."), facts=facts)
+        return DataWords(
+            "bad",
+            _("This gateway's database refuses writes."),
+            _("The gateway retries automatically. Check PostgreSQL on this gateway."),
+            facts=facts,
+        )
     if data["synchronous"]:
         return DataWords("ok", _("Every write is confirmed by both gateways."), facts=facts)
     if status["peer"] is None:
-        return DataWords("warn", _("Writes are confirmed by this gateway only: no other gateway has joined."),
-                         _("The data is copied when a second gateway joins."), facts=facts)
+        return DataWords(
+            "warn",
+            _("Writes are confirmed by this gateway only: no other gateway has joined."),
+            _("The data is copied when a second gateway joins."),
+            facts=facts,
+        )
     if data["follower"] is not None and not data["follower"]["filled"]:
-        return DataWords("info", _("The initial copy to %(peer)s is in progress.", peer=peer),
-                         _("%(peer)s cannot take over until the copy is complete.", peer=peer), facts=facts)
+        return DataWords(
+            "info",
+            _("The initial copy to %(peer)s is in progress.", peer=peer),
+            _("%(peer)s cannot take over until the copy is complete.", peer=peer),
+            facts=facts,
+        )
     if not data["wants_synchronous"]:
         return _asynchronous(data, peer, facts)
     since, slowed = data["degraded_since_s"], _slowed(data["follower"] or {}, peer)
@@ -120,27 +142,40 @@ def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWord
 
 
 def _at_risk(peer: str) -> str:
-    return _("If this gateway fails now, the latest writes are missing on %(peer)s. This ends automatically when "
-             "%(peer)s has caught up. If it does not, check %(peer)s.", peer=peer)
+    return _(
+        "If this gateway fails now, the latest writes are missing on %(peer)s. This ends automatically when "
+        "%(peer)s has caught up. If it does not, check %(peer)s.",
+        peer=peer,
+    )
 
 
 def _slowed(follower: dict[str, Any], peer: str) -> str:
     """Return a sentence with a leading space if writes are throttled, else ""."""
     if not follower.get("brake_ms"):
         return ""
-    return " " + _("Writes are throttled by %(ms)s ms each so that %(peer)s can catch up (%(size)s left).",
-                   ms=follower["brake_ms"], peer=peer, size=words.size(follower["lag_bytes"]))
+    return " " + _(
+        "Writes are throttled by %(ms)s ms each so that %(peer)s can catch up (%(size)s left).",
+        ms=follower["brake_ms"],
+        peer=peer,
+        size=words.size(follower["lag_bytes"]),
+    )
 
 
 def _asynchronous(data: dict[str, Any], peer: str, facts: tuple[tuple[str, str], ...]) -> DataWords:
     if (data["follower"] or {}).get("streaming"):
-        return DataWords("info",
-                         _("Writes are confirmed by this gateway only: replication is configured as asynchronous."),
-                         _("If this gateway fails, the latest writes are missing on %(peer)s. They are moved to "
-                           "quarantine when this gateway is back.", peer=peer),
-                         facts=facts)
-    return DataWords("bad", _("%(peer)s receives no changes from this gateway.", peer=peer), _at_risk(peer),
-                     facts=facts)
+        return DataWords(
+            "info",
+            _("Writes are confirmed by this gateway only: replication is configured as asynchronous."),
+            _(
+                "If this gateway fails, the latest writes are missing on %(peer)s. They are moved to "
+                "quarantine when this gateway is back.",
+                peer=peer,
+            ),
+            facts=facts,
+        )
+    return DataWords(
+        "bad", _("%(peer)s receives no changes from this gateway.", peer=peer), _at_risk(peer), facts=facts
+    )
 
 
 def _passive(data: dict[str, Any], peer: str) -> DataWords:
@@ -150,20 +185,30 @@ def _passive(data: dict[str, Any], peer: str) -> DataWords:
         return _under_way(following, peer, facts)
     if following.get("error"):
         return DataWords(
-            "bad", _("This gateway does not replicate from %(peer)s: %(why)s", peer=peer, why=_(following["error"])),
+            "bad",
+            _("This gateway does not replicate from %(peer)s: %(why)s", peer=peer, why=_(following["error"])),
             _(following.get("remedy", ""))
-            or _("The gateway retries automatically. If the problem persists, check PostgreSQL on both gateways, then "
-                 "the sync link."),
-            facts=facts)
+            or _(
+                "The gateway retries automatically. If the problem persists, check PostgreSQL on both gateways, then "
+                "the sync link."
+            ),
+            facts=facts,
+        )
     if streams and all(stream["enabled"] and stream["worker_pid"] for stream in streams):
         return DataWords("ok", _("This gateway replicates from %(peer)s.", peer=peer), facts=facts)
     if any(stream["enabled"] for stream in streams):
-        return DataWords("warn", _("This gateway currently receives no changes from %(peer)s.", peer=peer),
-                         _("The gateway reconnects automatically. If the problem persists, check its PostgreSQL log."),
-                         facts=facts)
-    return DataWords("warn", _("This gateway does not replicate from %(peer)s yet.", peer=peer),
-                     _("Replication starts automatically when %(peer)s is active and reachable.", peer=peer),
-                     facts=facts)
+        return DataWords(
+            "warn",
+            _("This gateway currently receives no changes from %(peer)s.", peer=peer),
+            _("The gateway reconnects automatically. If the problem persists, check its PostgreSQL log."),
+            facts=facts,
+        )
+    return DataWords(
+        "warn",
+        _("This gateway does not replicate from %(peer)s yet.", peer=peer),
+        _("Replication starts automatically when %(peer)s is active and reachable.", peer=peer),
+        facts=facts,
+    )
 
 
 def _under_way(following: dict[str, Any], peer: str, facts: tuple[tuple[str, str], ...]) -> DataWords:
@@ -171,12 +216,18 @@ def _under_way(following: dict[str, Any], peer: str, facts: tuple[tuple[str, str
     if not step:
         return DataWords("info", _("Replication from %(peer)s is starting.", peer=peer), facts=facts)
     if not following["copying"]:
-        return DataWords("info", _("The resync with %(peer)s is in progress. %(step)s.", peer=peer, step=_(step)),
-                         facts=facts)
+        return DataWords(
+            "info", _("The resync with %(peer)s is in progress. %(step)s.", peer=peer, step=_(step)), facts=facts
+        )
     return DataWords(
-        "info", _("The initial copy is in progress. %(step)s.", step=_(step)),
+        "info",
+        _("The initial copy is in progress. %(step)s.", step=_(step)),
         _("This gateway has only part of the data until the copy is complete."),
-        max(0, following["done"]), max(0, following["total"]), facts, tuple(_how_far(following)))
+        max(0, following["done"]),
+        max(0, following["total"]),
+        facts,
+        tuple(_how_far(following)),
+    )
 
 
 def _how_far(following: dict[str, Any]) -> Iterator[str]:
@@ -194,6 +245,10 @@ def _facts(data: dict[str, Any], peer: str) -> tuple[tuple[str, str], ...]:
     if data["follower"] is not None:
         found.append((_("WAL kept for %(peer)s", peer=peer), words.size(data["follower"]["kept_bytes"])))
     if "size_bytes" in data:
-        found.append((_("Database"), _("%(size)s, PostgreSQL %(version)s", size=words.size(data["size_bytes"]),
-                                       version=data["version"])))
+        found.append(
+            (
+                _("Database"),
+                _("%(size)s, PostgreSQL %(version)s", size=words.size(data["size_bytes"]), version=data["version"]),
+            )
+        )
     return tuple(found)

@@ -69,8 +69,11 @@ def went_back(
     """
     flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
-        return Sentence("its WAL ends at %(flushed)s, but %(position)s was already received from it", flushed=flushed,
-                        position=position)
+        return Sentence(
+            "its WAL ends at %(flushed)s, but %(position)s was already received from it",
+            flushed=flushed,
+            position=position,
+        )
     newest = subscriber.execute(_NEWEST, (publisher_id,)).fetchone()
     if newest is not None and not fetch_one(publisher, _KNOWS, publisher_id, *newest):
         return Sentence("it has no record of its own start number %(n)s", n=newest[0])
@@ -81,8 +84,12 @@ def went_back(
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_one(
         subscriber, _KNOWS, publisher_id, *newest
     ):
-        return Sentence("it restarted at %(start)s (start number %(n)s), but %(position)s was already received from it",
-                        start=stands, n=newest[0], position=position)
+        return Sentence(
+            "it restarted at %(start)s (start number %(n)s), but %(position)s was already received from it",
+            start=stands,
+            n=newest[0],
+            position=position,
+        )
     return ""
 
 
@@ -94,8 +101,11 @@ def returned_older(own: Connection, position: str) -> str:
     begin(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
     if not numbered(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
-        return Sentence("its server started at %(start)s, but %(position)s was already received from it", start=began,
-                        position=position)
+        return Sentence(
+            "its server started at %(start)s, but %(position)s was already received from it",
+            start=began,
+            position=position,
+        )
     return ""
 
 
@@ -115,6 +125,7 @@ def followed_older(follower: Connection, other: Connection) -> str:
     noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
     ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
     if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
-        return Sentence("its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended,
-                        noted=noted)
+        return Sentence(
+            "its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended, noted=noted
+        )
     return ""

@@ -118,8 +118,13 @@ class VerifyResult:
 
 
 def verify(
-    active: Connection, passive: Connection, scope: Scope, passive_id: str, *,
-    progress: Callable[[VerifyProgress], None] = lambda _: None, chunk: int = CHUNK,
+    active: Connection,
+    passive: Connection,
+    scope: Scope,
+    passive_id: str,
+    *,
+    progress: Callable[[VerifyProgress], None] = lambda _: None,
+    chunk: int = CHUNK,
 ) -> VerifyResult:
     """Compare the shared tables of both gateways.
 
@@ -155,7 +160,12 @@ class _Comparison:
     """The running comparison of one table."""
 
     def __init__(
-        self, active: Connection, passive: Connection, table: SharedTable, here: SharedTable, slots: tuple[str, ...],
+        self,
+        active: Connection,
+        passive: Connection,
+        table: SharedTable,
+        here: SharedTable,
+        slots: tuple[str, ...],
         executor: ThreadPoolExecutor,
     ) -> None:
         self._active, self._passive = active, passive
@@ -188,8 +198,9 @@ class _Comparison:
 
     def result(self) -> TableResult:
         self._differing.sort()
-        return TableResult(str(self._table), self._rows, self._table.key, tuple(self._differing), self._incomplete,
-                           self._unsettled)  # fmt: skip
+        return TableResult(
+            str(self._table), self._rows, self._table.key, tuple(self._differing), self._incomplete, self._unsettled
+        )
 
     def _whole(self) -> Iterator[int]:
         """Compare a table without key."""
@@ -251,8 +262,9 @@ class _Comparison:
             if time.monotonic() > deadline:
                 size = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
                 behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
-                raise DatabaseFailure(behind if size else Sentence("The initial copy is not complete yet."),
-                                      Sentence("Try again later."))
+                raise DatabaseFailure(
+                    behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
+                )
             time.sleep(0.005)
 
 
@@ -266,9 +278,14 @@ def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int)
         "ORDER BY {key} LIMIT {size}) SELECT count(*), coalesce(sum(digest), 0), "
         "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
     ).format(
-        key=listed(rows.key("t")), row=_row_digest(rows), rows=rows.source, where=_in(rows, Range(after)), size=size,
-        texts=_key_texts(rows), down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
-    )  # fmt: skip
+        key=listed(rows.key("t")),
+        row=_row_digest(rows),
+        rows=rows.source,
+        where=_in(rows, Range(after)),
+        size=size,
+        texts=_key_texts(rows),
+        down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
+    )
     count, total, last = connection.execute(query).fetchone() or (0, 0, None)
     return Range(after, tuple(last) if count == size else None), Digest(count, int(total))
 
@@ -276,7 +293,8 @@ def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int)
 def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
     """Return the digest of a range."""
     query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
-        _row_digest(rows), rows.source, _in(rows, part))
+        _row_digest(rows), rows.source, _in(rows, part)
+    )
     count, total = connection.execute(query).fetchone() or (0, 0)
     return Digest(count, int(total))
 
@@ -288,8 +306,13 @@ def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
 
 def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
     """Return the digest of each existing row with one of these keys."""
-    return _digests(connection, rows, sql.SQL("JOIN {} AS k ON {}").format(
-        rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))))
+    return _digests(
+        connection,
+        rows,
+        sql.SQL("JOIN {} AS k ON {}").format(
+            rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))
+        ),
+    )
 
 
 def differing(left: Digests, right: Digests) -> set[Key]:
@@ -313,8 +336,9 @@ def _key_texts(rows: Rows) -> sql.Composed:
 def _in(rows: Rows, part: Range) -> sql.Composable:
     conditions = [
         rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
-        for sign, bound in ((">", part.after), ("<=", part.upto)) if bound is not None
-    ]  # fmt: skip
+        for sign, bound in ((">", part.after), ("<=", part.upto))
+        if bound is not None
+    ]
     return sql.SQL(" AND ").join(conditions) if conditions else sql.SQL("true")
 
 
@@ -352,14 +376,16 @@ def _plain(result: VerifyResult) -> dict[str, Any]:
         while keys and len(json.dumps(keys)) > left:
             keys.pop()
         left -= len(json.dumps(keys)) if keys else 0
-        tables.append({
-            "table": table.table,
-            "rows": table.rows,
-            "equal": table.equal,
-            "key_columns": list(table.key_columns),
-            "differing": keys,
-            "differing_rows": len(table.differing),
-            "unsettled": table.unsettled,
-            "incomplete": table.incomplete,
-        })  # fmt: skip
+        tables.append(
+            {
+                "table": table.table,
+                "rows": table.rows,
+                "equal": table.equal,
+                "key_columns": list(table.key_columns),
+                "differing": keys,
+                "differing_rows": len(table.differing),
+                "unsettled": table.unsettled,
+                "incomplete": table.incomplete,
+            }
+        )
     return {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}

@@ -280,8 +280,9 @@ class Replicator:
 
     def _require_peer(self) -> None:
         if not self._peer_here:
-            raise RequestRefused(Sentence("The other gateway's database is not known yet."),
-                                 Sentence("Try again in a moment."))
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
 
     # -- the failover path -------------------------------------------------------------------------------------
 
@@ -427,8 +428,10 @@ class Replicator:
         """Return the positions at which our data diverged, for the peer's rejoin. Refused until we are promoted."""
         connection, setup = self.connection(), self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
-            raise RequestRefused(Sentence("The active gateway's database is not writable yet."),
-                                 Sentence("The gateway retries automatically."))
+            raise RequestRefused(
+                Sentence("The active gateway's database is not writable yet."),
+                Sentence("The gateway retries automatically."),
+            )
         self._number()
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
@@ -442,8 +445,9 @@ class Replicator:
         """On the passive gateway: start following in the background. ``fork`` is the peer's :meth:`fork`."""
         setup = self.setup
         if setup.peer is None or not self._peer_dsn:
-            raise RequestRefused(Sentence("The other gateway's database is not known yet."),
-                                 Sentence("Try again in a moment."))
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
         if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused(Sentence("This gateway has become active."))
         self._applied = {}  # these positions may refer to another WAL history
@@ -475,11 +479,16 @@ class Replicator:
         streams = subscriptions.streams(connection)
         checked = self.checking.state()
         urgent = [finding.as_dict() for finding in (*self._read_only, *not_listening(connection, self.setup.listen))]
-        return {**dict(zip(keys, row, strict=True)), "streams": [stream.__dict__ for stream in streams],
-                "follows": self._follows(connection, streams) and not self._stalled, "following": following,
-                "quarantined": quarantine_store.waiting(connection), "kept_last": quarantine_store.newest(connection),
-                "verify": self.verifying.state(),
-                "checks": {**checked, "findings": [*checked["findings"], *urgent]}}  # fmt: skip
+        return {
+            **dict(zip(keys, row, strict=True)),
+            "streams": [stream.__dict__ for stream in streams],
+            "follows": self._follows(connection, streams) and not self._stalled,
+            "following": following,
+            "quarantined": quarantine_store.waiting(connection),
+            "kept_last": quarantine_store.newest(connection),
+            "verify": self.verifying.state(),
+            "checks": {**checked, "findings": [*checked["findings"], *urgent]},
+        }
 
 
 def _boot_time_s() -> float:
@@ -489,12 +498,28 @@ def _boot_time_s() -> float:
 def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
     """Return the handler of each verb."""
     same_name: tuple[Callable[..., dict[str, Any]], ...] = (
-        replicator.stand_by, replicator.forget, replicator.facts, replicator.survey, replicator.layouts,
-        replicator.renew_secrets, replicator.check, replicator.promote, replicator.renew, replicator.keep,
-        replicator.confirm, replicator.demote, replicator.set_synchronous, replicator.tend_active,
-        replicator.tend_passive, replicator.reach, replicator.fork, replicator.look, replicator.follow,
-        replicator.verify, replicator.is_synchronous,
-    )  # fmt: skip
+        replicator.stand_by,
+        replicator.forget,
+        replicator.facts,
+        replicator.survey,
+        replicator.layouts,
+        replicator.renew_secrets,
+        replicator.check,
+        replicator.promote,
+        replicator.renew,
+        replicator.keep,
+        replicator.confirm,
+        replicator.demote,
+        replicator.set_synchronous,
+        replicator.tend_active,
+        replicator.tend_passive,
+        replicator.reach,
+        replicator.fork,
+        replicator.look,
+        replicator.follow,
+        replicator.verify,
+        replicator.is_synchronous,
+    )
     return {
         **{method.__name__: method for method in same_name},
         "configure": lambda setup, keep_lease: replicator.configure(config_from(setup), keep_lease),
@@ -543,8 +568,11 @@ class ReplicationWorker:
         try:
             age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - message["at"]
             if age_s > message.get("within_s", STALE_S) and verb not in ALWAYS:
-                raise RequestRefused(Sentence("The database was stalled for %(seconds)s s, so the request expired.",
-                                              seconds=f"{age_s:.1f}"))
+                raise RequestRefused(
+                    Sentence(
+                        "The database was stalled for %(seconds)s s, so the request expired.", seconds=f"{age_s:.1f}"
+                    )
+                )
             with failures(Sentence("The database operation failed")):
                 result = self._verbs[verb](**message["arguments"])
         except ClusterError as error:
@@ -566,8 +594,15 @@ class ReplicationWorker:
                 found = self._replicator.watch.look()
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)
-                found = {"streaming": False, "caught_up": False, "filled": True, "lag_bytes": 0, "kept_bytes": 0,
-                         "wal_status": "", "brake_ms": 0}  # fmt: skip
+                found = {
+                    "streaming": False,
+                    "caught_up": False,
+                    "filled": True,
+                    "lag_bytes": 0,
+                    "kept_bytes": 0,
+                    "wal_status": "",
+                    "brake_ms": 0,
+                }
             if self._watching.is_set():
                 self._prompt.write({"event": "follower", **found})
 

@@ -118,8 +118,12 @@ class _Trigger:
         if self.columns:
             columns = sql.SQL(", ").join(map(sql.Identifier, self.columns))
             update = sql.SQL("UPDATE OF {}").format(columns)  # type: ignore[assignment]
-        fires = ((_INSERT, sql.SQL("INSERT")), (_UPDATE, update), (_DELETE, sql.SQL("DELETE")),
-                 (_TRUNCATE, sql.SQL("TRUNCATE")))
+        fires = (
+            (_INSERT, sql.SQL("INSERT")),
+            (_UPDATE, update),
+            (_DELETE, sql.SQL("DELETE")),
+            (_TRUNCATE, sql.SQL("TRUNCATE")),
+        )
         return sql.SQL("CREATE OR REPLACE TRIGGER {} {} {} ON {} FOR EACH {} EXECUTE FUNCTION {}({})").format(
             sql.Identifier(self.name),
             sql.SQL("BEFORE" if self.kind & _BEFORE else "AFTER"),
@@ -166,9 +170,7 @@ def _found(connection: Connection) -> Iterator[_Trigger]:
 
 def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> None:
     for schema, name, trigger in sorted(places):
-        connection.execute(
-            sql.SQL("DROP TRIGGER {} ON {}").format(sql.Identifier(trigger), table(schema, name))
-        )
+        connection.execute(sql.SQL("DROP TRIGGER {} ON {}").format(sql.Identifier(trigger), table(schema, name)))
 
 
 def _wanted(connection: Connection, scope: Scope) -> Iterator[_Trigger]:

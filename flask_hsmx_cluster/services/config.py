@@ -335,8 +335,9 @@ def _encodable(text: str) -> bool:
 def _command(entry: Any, field: str) -> None:
     argv = getattr(entry, field)
     if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
-        raise _refuse(entry, f"{field} must be a list of strings",
-                      "Give the program and its arguments; no shell is used.")
+        raise _refuse(
+            entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
+        )
     for part in argv:
         if not isinstance(part, str) or len(part) > MAX_PART or "\0" in part or not _encodable(part):
             raise _refuse(

@@ -213,20 +213,28 @@ class ConnectionTracking:
         """
         alarms, problem = [], self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
-            text = Sentence("conntrackd is not running (%(why)s): guests' connections will break at a failover.",
-                                 why=problem.message)
+            text = Sentence(
+                "conntrackd is not running (%(why)s): guests' connections will break at a failover.",
+                why=problem.message,
+            )
             alarms.append(Alarm("conntrack", "warning", text, problem.remedy))
         elif state == "running" and self._no_events:
-            text = Sentence("The kernel reports no connections to conntrackd: guests' connections will break at a "
-                            "failover.")
+            text = Sentence(
+                "The kernel reports no connections to conntrackd: guests' connections will break at a failover."
+            )
             remedy = Sentence("Set the sysctl net.netfilter.nf_conntrack_events to 1.")
             alarms.append(Alarm("conntrack_events", "warning", text, remedy))
         return {
-            "state": state, "active": self._active, "problem": problem.message, "remedy": problem.remedy,
-            "entries": dict(self._entries), "last_commit": self._commit,
+            "state": state,
+            "active": self._active,
+            "problem": problem.message,
+            "remedy": problem.remedy,
+            "entries": dict(self._entries),
+            "last_commit": self._commit,
             "alarms": [alarm.as_dict() for alarm in alarms],
-            "hears": self._reception.hears, "silent": self._reception.silent(),
-        }  # fmt: skip
+            "hears": self._reception.hears,
+            "silent": self._reception.silent(),
+        }
 
     def _state(self) -> str:
         if self._setup is None:
@@ -253,8 +261,10 @@ class ConnectionTracking:
                 self._process = subprocess.Popen(
                     # It ends with this process, however that ends.
                     ["setpriv", "--pdeathsig", "KILL", setup.program, "-C", str(setup.configuration)],
-                    stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-                )  # fmt: skip
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                )
         except OSError as error:
             self._failed(now_s, ClusterError(cause_of(error)))
         except ClusterError as error:
@@ -286,16 +296,18 @@ class ConnectionTracking:
         said = _end_of(self._setup.output).strip().splitlines()
         self._ready, self._entries = False, {}
         why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it exited with status %(code)s", code=code)
-        remedy = Sentence("It is restarted automatically. Its log is %(output)s.",
-                          output=self._setup.output)
+        remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output)
         self._failed(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
         self._let_pass()
 
     def _failed(self, now_s: float, problem: ClusterError) -> None:
         if not _MAXIMUM.exists():
-            problem = ClusterError(Sentence("the kernel does not track connections"),
-                                   Sentence("Run `modprobe nf_conntrack`. If the module is missing, reboot into the "
-                                            "newest installed kernel."))
+            problem = ClusterError(
+                Sentence("the kernel does not track connections"),
+                Sentence(
+                    "Run `modprobe nf_conntrack`. If the module is missing, reboot into the newest installed kernel."
+                ),
+            )
         self._trouble.failed(f"conntrackd is not running: {problem.message}")
         self._problem = problem
         self._next_start_s = now_s + self._wait_s
@@ -401,8 +413,9 @@ class ConnectionTracking:
                 raise
             self._hung = True
             self._process.kill()
-            raise ClusterError(Sentence("conntrackd does not answer and is being restarted: %(why)s",
-                                        why=error.message)) from None
+            raise ClusterError(
+                Sentence("conntrackd does not answer and is being restarted: %(why)s", why=error.message)
+            ) from None
 
     def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:
         assert self._setup is not None

@@ -50,8 +50,10 @@ class ConntrackReport:
         match report:
             case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
                 return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
-        raise RequestRefused(Sentence("The other gateway's report on conntrackd cannot be read."),
-                             Sentence("Install the same version on both gateways."))
+        raise RequestRefused(
+            Sentence("The other gateway's report on conntrackd cannot be read."),
+            Sentence("Install the same version on both gateways."),
+        )
 
 
 def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
@@ -59,28 +61,42 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
 
     :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
-    remedy = Sentence("Open %(port)s/udp between the gateways on the sync and the backup link, in both "
-                      "directions.", port=CONNTRACKD)
+    remedy = Sentence(
+        "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=CONNTRACKD
+    )
     if there is not None and not there.runs:
-        return Alarm("conntrack_sync", "warning",
-                     Sentence("conntrackd is not running on %(peer)s: guests' connections will break at a failover.",
-                              peer=peer),
-                     Sentence("Run `flask cluster services` on %(peer)s. Check that conntrackd is installed and "
-                              "enabled.", peer=peer))
-    ways = [(Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
-            for sender, receiver, report in ((peer, name, here), (name, peer, there or ConntrackReport()))]
+        return Alarm(
+            "conntrack_sync",
+            "warning",
+            Sentence("conntrackd is not running on %(peer)s: guests' connections will break at a failover.", peer=peer),
+            Sentence(
+                "Run `flask cluster services` on %(peer)s. Check that conntrackd is installed and enabled.", peer=peer
+            ),
+        )
+    ways = [
+        (Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
+        for sender, receiver, report in ((peer, name, here), (name, peer, there or ConntrackReport()))
+    ]
     if lost := [way for way, report in ways if not report.hears]:
-        text = Sentence("conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a "
-                        "failover.", directions=joined(lost, ", "))
+        text = Sentence(
+            "conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a failover.",
+            directions=joined(lost, ", "),
+        )
         if not there:
             remedy = Sentence("%(remedy)s Check that conntrackd is running on %(peer)s.", remedy=remedy, peer=peer)
         return Alarm("conntrack_sync", "warning", text, remedy)
-    blocked = [Sentence("on the sync link %(direction)s", direction=way) if kind == "sync"
-               else Sentence("on the backup link %(direction)s", direction=way)
-               for way, report in ways for kind in report.blocked]
+    blocked = [
+        Sentence("on the sync link %(direction)s", direction=way)
+        if kind == "sync"
+        else Sentence("on the backup link %(direction)s", direction=way)
+        for way, report in ways
+        for kind in report.blocked
+    ]
     if there and blocked:
-        text = Sentence("conntrackd is blocked %(where)s: guests' connections depend on the other link.",
-                        where=joined(blocked, ", "))
+        text = Sentence(
+            "conntrackd is blocked %(where)s: guests' connections depend on the other link.",
+            where=joined(blocked, ", "),
+        )
         return Alarm("conntrack_link", "warning", text, remedy)
     return None
 

@@ -76,8 +76,10 @@ class ConntrackConfig:
                     Sentence("Use letters, digits, dots, hyphens and underscores in HSMX_CLUSTER_STATE_DIR."),
                 )
         if len(directory) > _SOCKET_PATH_MAX - len("/control"):
-            raise ToolFailed(Sentence("The path %(directory)s is too long for conntrackd.", directory=directory),
-                             Sentence("Shorten HSMX_CLUSTER_STATE_DIR."))
+            raise ToolFailed(
+                Sentence("The path %(directory)s is too long for conntrackd.", directory=directory),
+                Sentence("Shorten HSMX_CLUSTER_STATE_DIR."),
+            )
         links = tuple(
             ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
             for link in setup["links"]

@@ -36,10 +36,14 @@ _ECHO, _ECHO_6 = bytes.fromhex("0800 b0ae 4750 0001"), bytes.fromhex("8000 0000 
 _ETH_P_ALL, _SO_ATTACH_FILTER = 3, 26
 #: Classic BPF, from the IP header on. The guests' own traffic stays in the kernel.
 _TO_DHCP_CLIENTS = (
-    (0x30, 0, 0, 9), (0x15, 0, 4, socket.IPPROTO_UDP),
-    (0xB1, 0, 0, 0), (0x48, 0, 0, 2), (0x15, 0, 1, _DHCP_CLIENT),
-    (0x06, 0, 0, 2048), (0x06, 0, 0, 0),
-)  # fmt: skip
+    (0x30, 0, 0, 9),
+    (0x15, 0, 4, socket.IPPROTO_UDP),
+    (0xB1, 0, 0, 0),
+    (0x48, 0, 0, 2),
+    (0x15, 0, 1, _DHCP_CLIENT),
+    (0x06, 0, 0, 2048),
+    (0x06, 0, 0, 0),
+)
 #: Consecutive failures that make a fault, and the retry delay after a failure, s.
 FAILURES, AGAIN_S = 3, 1.0
 #: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
@@ -84,22 +88,26 @@ def dns(address: str, name: str, limit_s: float) -> None:
         except TimeoutError:
             # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
             _query(address, "version.bind", _CHAOS_TXT, limit_s)
-            raise NotServed(Sentence("%(server)s gets no answer for %(name)s from its upstream servers.",
-                                     server=server, name=name),
-                            upstream=True) from None
+            raise NotServed(
+                Sentence("%(server)s gets no answer for %(name)s from its upstream servers.", server=server, name=name),
+                upstream=True,
+            ) from None
     if code or not answers:
         why = _DNS_ERRORS.get(code, f"RCODE {code}") if code else Sentence("the answer is empty")
-        raise NotServed(Sentence("%(server)s has no address for %(name)s: %(why)s.", server=server, name=name, why=why),
-                        upstream=True)
+        raise NotServed(
+            Sentence("%(server)s has no address for %(name)s: %(why)s.", server=server, name=name, why=why),
+            upstream=True,
+        )
 
 
 def dhcp(device: str, router: str, limit_s: float) -> None:
     """Ask for an offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
     deadline, number, offered = boot_time_s() + limit_s, os.urandom(4), False
     with (
-        _asking(Sentence("DHCP on %(device)s", device=device)), _dhcp_listener(device) as listener,
+        _asking(Sentence("DHCP on %(device)s", device=device)),
+        _dhcp_listener(device) as listener,
         socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as sender,
-    ):  # fmt: skip
+    ):
         # The kernel gives a broadcast to the wire and to this machine's own servers.
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
@@ -112,8 +120,9 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
                         return
                     offered = True
     if offered:
-        raise NotServed(Sentence("DHCP on %(device)s does not name %(router)s as the router.", device=device,
-                                 router=router))
+        raise NotServed(
+            Sentence("DHCP on %(device)s does not name %(router)s as the router.", device=device, router=router)
+        )
     raise NotServed(Sentence("DHCP on %(device)s offers no address.", device=device))
 
 
@@ -127,8 +136,11 @@ def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_
         outside(targets, limit_s, source=address)
     except NotServed:
         outside(targets, limit_s)
-        raise NotServed(Sentence("The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.",
-                                 address=address)) from None
+        raise NotServed(
+            Sentence(
+                "The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.", address=address
+            )
+        ) from None
 
 
 def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = "") -> None:
@@ -139,8 +151,9 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
             return socket.create_connection((host, port), limit_s / len(targets), (source, 0)).close()
         except OSError as error:
             problems.append(Sentence("%(host)s port %(port)s: %(why)s", host=host, port=port, why=cause_of(error)))
-    raise NotServed(Sentence("The internet is not reachable (%(problems)s).", problems=joined(problems, "; ")),
-                    upstream=True)
+    raise NotServed(
+        Sentence("The internet is not reachable (%(problems)s).", problems=joined(problems, "; ")), upstream=True
+    )
 
 
 def answers_ping(address: str, limit_s: float) -> bool:
@@ -172,8 +185,7 @@ def _asking(whom: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.",
-                                 whom=whom, why=cause_of(error))) from None
+        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.", whom=whom, why=cause_of(error))) from None
 
 
 def _datagrams(address: str) -> socket.socket:
@@ -351,9 +363,13 @@ class GuestChecks:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.
         served = asker.served if asker.active or asker.address in self._reached else ProbeState()
         return {
-            "name": asker.check.name, "port": asker.check.port, "address": asker.address, "active": asker.active,
-            "served": served.as_dict(), "standby": asker.standby.as_dict(),
-        }  # fmt: skip
+            "name": asker.check.name,
+            "port": asker.check.port,
+            "address": asker.address,
+            "active": asker.active,
+            "served": served.as_dict(),
+            "standby": asker.standby.as_dict(),
+        }
 
     def _begin(self, active: bool) -> None:
         for asker in self._askers:

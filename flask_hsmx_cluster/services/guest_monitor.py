@@ -42,8 +42,12 @@ _LOOK_AT = {
 
 def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
     """Return what guests do not get from the active gateway, whichever gateway has found it."""
-    return {name: row["served"] for rows in (theirs, mine) for name, row in rows.items()
-            if name in mine and row["served"]["state"] == "bad"}  # fmt: skip
+    return {
+        name: row["served"]
+        for rows in (theirs, mine)
+        for name, row in rows.items()
+        if name in mine and row["served"]["state"] == "bad"
+    }
 
 
 def why_stay(check: GuestCheck, found: Rows, mine: Rows, theirs: Rows) -> str:
@@ -108,8 +112,11 @@ class GuestMonitor:
             self._theirs, self._ask_at = self._ask(failing), now + ASK_INTERVAL_S
         found = faults(mine, self._theirs)
         self._remember(mine, found, now)
-        self._worth_since = {name: self._worth_since.get(name, now) for name in found
-                             if not why_stay(self._checks[name], found, mine, self._theirs)}  # fmt: skip
+        self._worth_since = {
+            name: self._worth_since.get(name, now)
+            for name in found
+            if not why_stay(self._checks[name], found, mine, self._theirs)
+        }
         self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
         self._reported |= self._moving
         for name in self._reported:
@@ -125,8 +132,11 @@ class GuestMonitor:
 
     def health(self) -> list[dict[str, Any]]:
         """Return the faults that count as ill health but are not reported to the decision core."""
-        return [{"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
-                for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
+        return [
+            {"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
+            for name in faults(self._rows(active=True), self._theirs)
+            if name not in self._moving
+        ]
 
     def alarms(self) -> Iterator[Alarm]:
         mine, theirs = self._rows(active=True), self._theirs
@@ -134,21 +144,31 @@ class GuestMonitor:
         for name, fault in found.items():
             check = self._checks[name]
             if why := why_stay(check, found, mine, theirs):
-                remedy = Sentence("%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",
-                                  remedy=_LOOK_AT[check.kind], why=why)
+                remedy = Sentence(
+                    "%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",
+                    remedy=_LOOK_AT[check.kind],
+                    why=why,
+                )
             else:
                 remedy = Sentence("%(remedy)s A failover follows if the fault persists.", remedy=_LOOK_AT[check.kind])
-            yield Alarm(f"guests_{name}", "critical",
-                        Sentence("Guests are not served (%(name)s): %(problem)s", name=name, problem=fault["problem"]),
-                        remedy)  # fmt: skip
+            yield Alarm(
+                f"guests_{name}",
+                "critical",
+                Sentence("Guests are not served (%(name)s): %(problem)s", name=name, problem=fault["problem"]),
+                remedy,
+            )
         for row in (row for row in self._shown() if row["standby"]["state"] == "bad"):
             name, problem = row["name"], row["standby"]["problem"]
             if not row["active"]:
-                text = Sentence("This gateway could not serve guests after a failover (%(name)s): %(problem)s",
-                                name=name, problem=problem)
+                text = Sentence(
+                    "This gateway could not serve guests after a failover (%(name)s): %(problem)s",
+                    name=name,
+                    problem=problem,
+                )
             elif name not in found and row["served"]["state"] == "good":
-                text = Sentence("Guests are still served, but a self-test fails (%(name)s): %(problem)s",
-                                name=name, problem=problem)
+                text = Sentence(
+                    "Guests are still served, but a self-test fails (%(name)s): %(problem)s", name=name, problem=problem
+                )
             else:
                 continue
             yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])

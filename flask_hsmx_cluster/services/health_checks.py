@@ -67,20 +67,32 @@ class Checks:
 
     def status(self) -> dict[str, Any]:
         now = boot_time_s()
-        return {"checks": [self._as_dict(check, now) for check in self._checks], "alarms": [
-            Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning",
-                  Sentence("Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem),
-                  found.remedy).as_dict()
-            for check in self._checks if (found := self._found.get(check.name)) and found.problem
-        ]}  # fmt: skip
+        return {
+            "checks": [self._as_dict(check, now) for check in self._checks],
+            "alarms": [
+                Alarm(
+                    f"check_{check.name}",
+                    "critical" if check.moves_role else "warning",
+                    Sentence(
+                        "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem
+                    ),
+                    found.remedy,
+                ).as_dict()
+                for check in self._checks
+                if (found := self._found.get(check.name)) and found.problem
+            ],
+        }
 
     def _as_dict(self, check: Check, now: float) -> dict[str, Any]:
         found = self._found.get(check.name)
         return {
-            "name": check.name, "moves_role": check.moves_role, "every_s": check.every_s,
+            "name": check.name,
+            "moves_role": check.moves_role,
+            "every_s": check.every_s,
             "state": "unknown" if found is None else "bad" if found.problem else "good",
-            "problem": found.problem if found else "", "checked_s": round(now - found.at, 1) if found else None,
-        }  # fmt: skip
+            "problem": found.problem if found else "",
+            "checked_s": round(now - found.at, 1) if found else None,
+        }
 
     def _run(self) -> None:
         while True:

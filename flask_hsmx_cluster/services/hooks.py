@@ -104,9 +104,13 @@ class Runner:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
             program = Program(
-                self._argv, self._mark, captured=False, privileged=False, pass_fds=(theirs.fileno(),),
+                self._argv,
+                self._mark,
+                captured=False,
+                privileged=False,
+                pass_fds=(theirs.fileno(),),
                 environment={RUNNER_FD: str(theirs.fileno())},
-            )  # fmt: skip
+            )
         with self._lock:
             self._program, self._socket, self._waiting = program, ours, {}
         threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
@@ -137,8 +141,9 @@ class Runner:
         finally:
             waiting.pop(this, None)
         if error:
-            raise CommandFailed(Sentence("%(text)s.", text=error),
-                                Sentence("See the agent's log (journalctl -u hsmx-cluster-agent)."))
+            raise CommandFailed(
+                Sentence("%(text)s.", text=error), Sentence("See the agent's log (journalctl -u hsmx-cluster-agent).")
+            )
 
     def _end(self) -> None:
         """Stop the runner and its children."""
@@ -163,8 +168,9 @@ class Runner:
         if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
             return []
         text = Sentence("The app is not loaded, so its hooks and checks do not run.")
-        return [Alarm("hooks_app", "critical", text,
-                      Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE))]
+        return [
+            Alarm("hooks_app", "critical", text, Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE))
+        ]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
@@ -180,9 +186,12 @@ class Runner:
                     self._part()
         while waiting:
             with contextlib.suppress(KeyError):  # the caller has just timed out
-                waiting.popitem()[1].set_exception(AppNotLoaded(
-                    Sentence("the process that runs the app's hooks has exited."), _SEE,
-                ))
+                waiting.popitem()[1].set_exception(
+                    AppNotLoaded(
+                        Sentence("the process that runs the app's hooks has exited."),
+                        _SEE,
+                    )
+                )
 
 
 def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
@@ -260,21 +269,33 @@ class Hooks:
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < SHOWN_S:
-                yield Alarm(f"hook_{hook.step}_{hook.name}", "warning",
-                            Sentence("Hook %(name)s (%(step)s) failed at the last role change: %(why)s",
-                                     name=hook.name, step=hook.step, why=outcome.error.message),
-                            Sentence("%(remedy)s This alarm clears when the hook succeeds, or after a day.",
-                                     remedy=outcome.error.remedy))
+                yield Alarm(
+                    f"hook_{hook.step}_{hook.name}",
+                    "warning",
+                    Sentence(
+                        "Hook %(name)s (%(step)s) failed at the last role change: %(why)s",
+                        name=hook.name,
+                        step=hook.step,
+                        why=outcome.error.message,
+                    ),
+                    Sentence(
+                        "%(remedy)s This alarm clears when the hook succeeds, or after a day.",
+                        remedy=outcome.error.remedy,
+                    ),
+                )
 
     def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
         outcome = self._outcomes.get((hook.step, hook.name))
         return {
-            "name": hook.name, "step": hook.step, "order": hook.order, "limit_s": hook.limit_s,
+            "name": hook.name,
+            "step": hook.step,
+            "order": hook.order,
+            "limit_s": hook.limit_s,
             "state": "not_called" if outcome is None else "failed" if outcome.error else "done",
             "called_s": None if outcome is None else round(now - outcome.at, 1),
             "took_ms": None if outcome is None else round(outcome.took_s * 1000, 1),
             "problem": outcome.error.message if outcome and outcome.error else "",
-        }  # fmt: skip
+        }
 
     def _call(self, step: str, role: str) -> None:
         """Call the hooks of a step in order.
@@ -289,8 +310,9 @@ class Hooks:
                 self._call_one(hook, context)
             except ClusterError as problem:
                 error = problem
-                failed.append(Sentence("Hook %(name)s (%(step)s) failed: %(why)s", name=hook.name, step=step,
-                                       why=error.message))
+                failed.append(
+                    Sentence("Hook %(name)s (%(step)s) failed: %(why)s", name=hook.name, step=step, why=error.message)
+                )
             self._outcomes[step, hook.name] = _Outcome(began, boot_time_s() - began, error)
         if failed:
             raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))

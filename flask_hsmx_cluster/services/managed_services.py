@@ -50,8 +50,10 @@ class Managed:
         unit = self.service.unit
         if unit:
             return (
-                (SYSTEMCTL, "start", unit), (SYSTEMCTL, "stop", unit), (SYSTEMCTL, "is-active", "--quiet", unit),
-            )  # fmt: skip
+                (SYSTEMCTL, "start", unit),
+                (SYSTEMCTL, "stop", unit),
+                (SYSTEMCTL, "is-active", "--quiet", unit),
+            )
         return self.service.start, self.service.stop, self.service.status
 
     def turned(self, runs: bool) -> None:
@@ -77,10 +79,12 @@ class Managed:
                 self.program = None
                 end_left_behind(self.mark)  # a service that daemonises would multiply with each restart
                 why = Sentence("it exited with status %(code)s.", code=code)
-                self.failed(CommandFailed(why,
-                                          Sentence("See its output in the agent's log (journalctl -u "
-                                                   "hsmx-cluster-agent).")),
-                            now)
+                self.failed(
+                    CommandFailed(
+                        why, Sentence("See its output in the agent's log (journalctl -u hsmx-cluster-agent).")
+                    ),
+                    now,
+                )
             self.turned(self.program is not None)
         elif now - self.asked_at >= STATUS_INTERVAL_S:
             self.asked_at = now
@@ -105,10 +109,17 @@ class Managed:
         if self.runs is not wanted:
             state = "failed" if self.problem is not None else "changes"
         return {
-            "name": service.name, "runs_on": service.runs_on, "when": service.when, "wanted": wanted, "runs": self.runs,
-            "state": state, "since_s": round(boot_time_s() - self.since, 1), "restarts": self.failures,
-            "problem": self.problem.message if self.problem else "", "stale": self.stale.message if self.stale else "",
-        }  # fmt: skip
+            "name": service.name,
+            "runs_on": service.runs_on,
+            "when": service.when,
+            "wanted": wanted,
+            "runs": self.runs,
+            "state": state,
+            "since_s": round(boot_time_s() - self.since, 1),
+            "restarts": self.failures,
+            "problem": self.problem.message if self.problem else "",
+            "stale": self.stale.message if self.stale else "",
+        }
 
 
 class FirmwareServices:
@@ -221,8 +232,9 @@ class FirmwareServices:
                     self._start_one(managed)
                 except ClusterError as error:
                     managed.failed(error)
-                    failed.append(Sentence("%(name)s could not be started: %(why)s", name=managed.service.name,
-                                           why=error.message))
+                    failed.append(
+                        Sentence("%(name)s could not be started: %(why)s", name=managed.service.name, why=error.message)
+                    )
         if failed:
             raise CommandFailed(joined(failed), _RETRIED)
 
@@ -254,8 +266,9 @@ class FirmwareServices:
 
         def refused(managed: Managed, error: ClusterError) -> None:
             managed.failed(error)
-            failed.append(Sentence("%(name)s could not be stopped: %(why)s", name=managed.service.name,
-                                   why=error.message))
+            failed.append(
+                Sentence("%(name)s could not be stopped: %(why)s", name=managed.service.name, why=error.message)
+            )
 
         for managed in which:
             if not managed.service.run and (managed.runs or managed.asked_at == UNKNOWN):
@@ -282,19 +295,27 @@ class FirmwareServices:
     def _alarms(self, managed: Managed) -> list[Alarm]:
         wanted, name, problem = self._wanted(managed), managed.service.name, managed.problem
         if (stale := managed.stale) and managed.runs:
-            text = Sentence("Service %(name)s could not be refreshed, so guests may have to log in again: %(why)s",
-                            name=name, why=stale.message)
+            text = Sentence(
+                "Service %(name)s could not be refreshed, so guests may have to log in again: %(why)s",
+                name=name,
+                why=stale.message,
+            )
             remedy = joined([stale.remedy, _RETRIED])
             return [Alarm(f"service_{name}", "critical", text, remedy)]
         if problem is None or (managed.runs is wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:
-            text = Sentence("Service %(name)s was restarted %(failures)s times: %(why)s",
-                            name=name, failures=managed.failures, why=problem.message)
+            text = Sentence(
+                "Service %(name)s was restarted %(failures)s times: %(why)s",
+                name=name,
+                failures=managed.failures,
+                why=problem.message,
+            )
         elif wanted:
             text = Sentence("Service %(name)s is not running: %(why)s", name=name, why=problem.message)
         else:
-            text = Sentence("Service %(name)s is still running on the passive gateway: %(why)s",
-                            name=name, why=problem.message)
+            text = Sentence(
+                "Service %(name)s is still running on the passive gateway: %(why)s", name=name, why=problem.message
+            )
         severity = "warning" if managed.runs and wanted else "critical"
         return [Alarm(f"service_{name}", severity, text, joined([problem.remedy, _RETRIED]))]

@@ -46,9 +46,13 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     NOT_READY = logging.INFO, "Services and hooks are not ready yet"
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, worker: ServicesProcess, client: ServicesClient,
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        worker: ServicesProcess,
+        client: ServicesClient,
         started: Callable[[], None] = lambda: None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__(worker, started)
         self._cluster, self._client = cluster, client
         self._conntrack_absent = False
@@ -187,14 +191,23 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         problem = self._problem
         if problem and self._client.follow:
             name = self._cluster.config.node_name
-            yield Alarm("services", "critical",
-                        Sentence("Services on %(name)s cannot be started or stopped with its role: %(why)s",
-                                 name=name, why=problem.message),
-                        problem.remedy)  # fmt: skip
+            yield Alarm(
+                "services",
+                "critical",
+                Sentence(
+                    "Services on %(name)s cannot be started or stopped with its role: %(why)s",
+                    name=name,
+                    why=problem.message,
+                ),
+                problem.remedy,
+            )
         if self._conntrack_absent and conntrack_has_gone(self._cluster):
-            yield Alarm("conntrack", "warning",
-                        Sentence("conntrackd is no longer installed: guests' connections will break at a failover."),
-                        Sentence("Run `apt-get install conntrackd`. It is then used automatically."))  # fmt: skip
+            yield Alarm(
+                "conntrack",
+                "warning",
+                Sentence("conntrackd is no longer installed: guests' connections will break at a failover."),
+                Sentence("Run `apt-get install conntrackd`. It is then used automatically."),
+            )
         if self._guests:
             yield from self._guests.alarms()
         for shown in self._shown.get("participants", {}).values():

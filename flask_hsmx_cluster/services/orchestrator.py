@@ -200,8 +200,12 @@ class Orchestrator:
         for lane in lanes:
             future = begun.get(lane) or self._begin(lane, stage, stage.value)
             if not self._wait(future, min(deadline, boot_time_s() + alone_s), None if together else stage):
-                why = Sentence("%(name)s: %(stage)s took more than %(seconds)s s, so the role change continued "
-                               "without it.", name=lane.participant.name, stage=stage.value, seconds=f"{alone_s:.1f}")
+                why = Sentence(
+                    "%(name)s: %(stage)s took more than %(seconds)s s, so the role change continued without it.",
+                    name=lane.participant.name,
+                    stage=stage.value,
+                    seconds=f"{alone_s:.1f}",
+                )
                 self._failed(lane.participant.name, stage.value, ClusterError(why))
 
     def _downwards(self) -> list[_Lane]:

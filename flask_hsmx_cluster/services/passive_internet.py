@@ -55,9 +55,12 @@ class PassiveInternetConfig:
         host, _, port = str(setup["target"]).rpartition(":")
         link = setup["link"]
         return cls(
-            Path(setup["marker"]), (host.strip("[]"), int(port)),
-            checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]),
-        )  # fmt: skip
+            Path(setup["marker"]),
+            (host.strip("[]"), int(port)),
+            checked_port(link["port"]),
+            checked_address(link["own"]),
+            checked_address(link["peer"]),
+        )
 
     @property
     def family(self) -> tuple[str, str]:
@@ -177,9 +180,22 @@ class PassiveInternet:
             nftables.replace_table(TABLE, rules(setup, self._active))
             if not self._active:
                 run(
-                    "ip", setup.family[0], "route", "replace", "default", "via", str(setup.peer), "dev", setup.port,
-                    "src", str(setup.own), "metric", METRIC, "proto", PROTOCOL,
-                )  # fmt: skip
+                    "ip",
+                    setup.family[0],
+                    "route",
+                    "replace",
+                    "default",
+                    "via",
+                    str(setup.peer),
+                    "dev",
+                    setup.port,
+                    "src",
+                    str(setup.own),
+                    "metric",
+                    METRIC,
+                    "proto",
+                    PROTOCOL,
+                )
 
     def _remove(self, family: str) -> None:
         """Remove the rules and the route, even if one removal fails."""

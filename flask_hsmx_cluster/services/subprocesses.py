@@ -49,9 +49,16 @@ class Program:
     """
 
     def __init__(
-        self, argv: Sequence[str], mark: str, *, captured: bool = True, tied: bool = True, privileged: bool = True,
-        environment: Mapping[str, str] | None = None, pass_fds: Collection[int] = (),
-    ) -> None:  # fmt: skip
+        self,
+        argv: Sequence[str],
+        mark: str,
+        *,
+        captured: bool = True,
+        tied: bool = True,
+        privileged: bool = True,
+        environment: Mapping[str, str] | None = None,
+        pass_fds: Collection[int] = (),
+    ) -> None:
         self.argv = argv
         self._said = ""
         self._output: FileIO | None = None
@@ -59,15 +66,20 @@ class Program:
         try:
             self._output = _bounded_file() if captured else None
             self._process = subprocess.Popen(
-                ["setpriv", *options, "--", *argv] if options else argv, stdin=subprocess.DEVNULL,
-                stdout=self._output, stderr=self._output, start_new_session=True,
-                env={**os.environ, MARK: mark, **(environment or {})}, pass_fds=pass_fds,
-            )  # fmt: skip
+                ["setpriv", *options, "--", *argv] if options else argv,
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=self._output,
+                start_new_session=True,
+                env={**os.environ, MARK: mark, **(environment or {})},
+                pass_fds=pass_fds,
+            )
         except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
             self._close()
-            raise CommandFailed(Sentence("%(program)s cannot be started: %(why)s.", program=argv[0],
-                                         why=cause_of(error)),
-                                Sentence("Check that it is installed.")) from None
+            raise CommandFailed(
+                Sentence("%(program)s cannot be started: %(why)s.", program=argv[0], why=cause_of(error)),
+                Sentence("Check that it is installed."),
+            ) from None
 
     def code(self) -> int | None:
         """Return its exit code; None while it runs."""
@@ -83,9 +95,14 @@ class Program:
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
             self._process.wait()
-            raise CommandFailed(Sentence("%(program)s did not finish within %(seconds)s s and was killed.",
-                                         program=self.argv[0], seconds=f"{limit_s:.1f}"),
-                                Sentence("Find out what it is waiting for.")) from None
+            raise CommandFailed(
+                Sentence(
+                    "%(program)s did not finish within %(seconds)s s and was killed.",
+                    program=self.argv[0],
+                    seconds=f"{limit_s:.1f}",
+                ),
+                Sentence("Find out what it is waiting for."),
+            ) from None
         finally:
             self._close()
 
@@ -100,8 +117,9 @@ class Program:
                 how = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
             else:
                 how = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
-            raise CommandFailed(Sentence("%(text)s.", text=joined([how, self._said], ": ")),
-                                Sentence("Run it manually to see why."))
+            raise CommandFailed(
+                Sentence("%(text)s.", text=joined([how, self._said], ": ")), Sentence("Run it manually to see why.")
+            )
 
     def _close(self) -> None:
         """Keep the last line of the output after the program has ended."""

@@ -51,8 +51,11 @@ def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tup
         if not shown["problem"]:
             return Row("info", name, _("conntrackd is starting.")), ""
         return (
-            Row("warn", name,
-                _("conntrackd is not running (%(why)s): connections will break at a failover.", why=shown["problem"])),
+            Row(
+                "warn",
+                name,
+                _("conntrackd is not running (%(why)s): connections will break at a failover.", why=shown["problem"]),
+            ),
             _(shown.get("remedy", "")) or _("It is restarted automatically."),
         )
     if shown["problem"]:
@@ -69,8 +72,9 @@ def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tup
     else:
         text = _("replicated from the active gateway; currently %(n)s.", n=number(shown["entries"].get("peer", 0)))
     if (commit := shown["last_commit"]) is not None:
-        text += " " + _("Taken over in %(took)s when this gateway last became active.",
-                        took=words.milliseconds(commit["took_ms"]))  # fmt: skip
+        text += " " + _(
+            "Taken over in %(took)s when this gateway last became active.", took=words.milliseconds(commit["took_ms"])
+        )
     return Row("ok", name, text), ""
 
 
@@ -89,9 +93,11 @@ def _passive_internet(shown: dict[str, Any]) -> tuple[Row, str]:
     if shown["state"] == "unreachable":
         return (
             Row("warn", name, _("%(where)s is not reachable: %(why)s.", where=where, why=shown["problem"])),
-            _("Check that the active gateway has internet access, that its firewall and net.ipv4.ip_forward allow "
-              "packets from the sync link, and that this gateway has a name server."),
-        )  # fmt: skip
+            _(
+                "Check that the active gateway has internet access, that its firewall and net.ipv4.ip_forward allow "
+                "packets from the sync link, and that this gateway has a name server."
+            ),
+        )
     return Row("info", name, _("%(where)s has not been checked yet.", where=where)), ""
 
 
@@ -123,16 +129,26 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
     if not rows and not report["problem"]:
         return None  # the other participants have their own pages
     if report["problem"]:
-        return ServicesWords("bad",
-                             _("Services cannot be started or stopped with the role: %(why)s", why=report["problem"]),
-                             _(report["remedy"]), rows)  # fmt: skip
+        return ServicesWords(
+            "bad",
+            _("Services cannot be started or stopped with the role: %(why)s", why=report["problem"]),
+            _(report["remedy"]),
+            rows,
+        )
     if any(row.kind == "bad" for row in stated):
-        return ServicesWords("bad", _("A service or a check is failing."),
-                             _("It is retried automatically. See the service's log on this gateway."), rows)
+        return ServicesWords(
+            "bad",
+            _("A service or a check is failing."),
+            _("It is retried automatically. See the service's log on this gateway."),
+            rows,
+        )
     if any(row.kind == "warn" for row in stated):
-        return ServicesWords("warn", _("All services are working, but a hook or a check failed."),
-                             _("This does not stop a failover. See the agent's log: journalctl -u hsmx-cluster-agent"),
-                             rows)  # fmt: skip
+        return ServicesWords(
+            "warn",
+            _("All services are working, but a hook or a check failed."),
+            _("This does not stop a failover. See the agent's log: journalctl -u hsmx-cluster-agent"),
+            rows,
+        )
     for row, remedy in of_traffic:
         if row.kind == "warn":
             return ServicesWords("warn", f"{row.name}: {row.text}", remedy, rows)
@@ -145,8 +161,11 @@ def _services(report: dict[str, Any]) -> Iterator[Row]:
     for service in report.get("services", ()):
         name, since = service["name"], words.duration(service["since_s"])
         if service["state"] == "failed":
-            text = _("not running: %(why)s", why=service["problem"]) if service["wanted"] else _(
-                "still running, although this gateway is passive: %(why)s", why=service["problem"])  # fmt: skip
+            text = (
+                _("not running: %(why)s", why=service["problem"])
+                if service["wanted"]
+                else _("still running, although this gateway is passive: %(why)s", why=service["problem"])
+            )
             yield Row("bad", name, text)
         elif service["state"] == "changes":
             yield Row("info", name, _("starting") if service["wanted"] else _("stopping"))
@@ -174,16 +193,18 @@ def _checks(report: dict[str, Any]) -> Iterator[Row]:
         if check["state"] == "good":
             yield Row("ok", name, _("passed %(time)s ago", time=ago))
         else:
-            yield Row("bad" if check["moves_role"] else "warn", name,
-                      _("failed %(time)s ago: %(why)s", time=ago, why=check["problem"]))  # fmt: skip
+            yield Row(
+                "bad" if check["moves_role"] else "warn",
+                name,
+                _("failed %(time)s ago: %(why)s", time=ago, why=check["problem"]),
+            )
 
 
 def _guests(report: dict[str, Any]) -> Iterator[Row]:
     for check in report.get("guest_checks", ()):
         name, served, standby = _("Check %(name)s", name=check["name"]), check["served"], check["standby"]
         if not check["address"]:
-            yield Row("plain", name, _("not run: %(port)s has no virtual IP or guest network",
-                                       port=check["port"]))  # fmt: skip
+            yield Row("plain", name, _("not run: %(port)s has no virtual IP or guest network", port=check["port"]))
         elif served["state"] == "bad":
             yield Row("bad", name, _("guests are not served: %(why)s", why=served["problem"]))
         elif standby["state"] == "bad":
@@ -200,20 +221,35 @@ def _guests(report: dict[str, Any]) -> Iterator[Row]:
 
 def _hooks(report: dict[str, Any]) -> Iterator[Row]:
     steps = {
-        "before_active": _("before this gateway becomes "
-                           "active"), "after_active": _("after this gateway becomes active"),
-        "before_passive": _("before this gateway becomes "
-                            "passive"), "after_passive": _("after this gateway becomes passive"),
-    }  # fmt: skip
+        "before_active": _("before this gateway becomes active"),
+        "after_active": _("after this gateway becomes active"),
+        "before_passive": _("before this gateway becomes passive"),
+        "after_passive": _("after this gateway becomes passive"),
+    }
     for hook in report.get("hooks", ()):
         name = _("Hook %(name)s", name=hook["name"])
         step = steps[hook["step"]]
         if hook["state"] == "failed":
-            yield Row("warn", name, _("%(step)s: failed %(time)s ago: %(why)s", step=step,
-                                      time=words.duration(hook["called_s"]), why=hook["problem"]))  # fmt: skip
+            yield Row(
+                "warn",
+                name,
+                _(
+                    "%(step)s: failed %(time)s ago: %(why)s",
+                    step=step,
+                    time=words.duration(hook["called_s"]),
+                    why=hook["problem"],
+                ),
+            )
         elif hook["state"] == "done":
-            yield Row("ok", name, _("%(step)s: done %(time)s ago, took %(took)s", step=step,
-                                    time=words.duration(hook["called_s"]), took=words.milliseconds(hook["took_ms"])),
-                      )  # fmt: skip
+            yield Row(
+                "ok",
+                name,
+                _(
+                    "%(step)s: done %(time)s ago, took %(took)s",
+                    step=step,
+                    time=words.duration(hook["called_s"]),
+                    took=words.milliseconds(hook["took_ms"]),
+                ),
+            )
         else:
             yield Row("plain", name, _("%(step)s: not called yet", step=step))

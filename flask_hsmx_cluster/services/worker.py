@@ -47,9 +47,15 @@ def participants(situation: Transition) -> list[Participant]:
     """
     runner = Runner()
     return [
-        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(situation), FirmwareServices(),
-        Hooks(situation, runner), Checks(runner), GuestChecks(),
-    ]  # fmt: skip
+        PPPoE(situation),
+        ConnectionTracking(),
+        PassiveInternet(),
+        DeclaredFiles(situation),
+        FirmwareServices(),
+        Hooks(situation, runner),
+        Checks(runner),
+        GuestChecks(),
+    ]
 
 
 class ServicesWorker:

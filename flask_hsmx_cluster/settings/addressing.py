@@ -19,8 +19,10 @@ PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
 ADDRESS_REMEDY = Sentence("Enter the address of a host with its prefix length, for example 192.0.2.10/24.")
 NO_MEMBER = Sentence("Remove it, or name a gateway of the cluster.")
 LINK_NAMES = {
-    "sync": Sentence("sync link"), "backup": Sentence("backup link"), "service": Sentence("guest network link"),
-}  # fmt: skip
+    "sync": Sentence("sync link"),
+    "backup": Sentence("backup link"),
+    "service": Sentence("guest network link"),
+}
 _THIS_NETWORK = IPv4Interface("0.0.0.0/8").network
 
 
@@ -57,8 +59,9 @@ def address_fault(interface: Interface) -> str:
 
 def bad_address(address: object, fault: str, field: str) -> Finding:
     """Return the finding for a result of :func:`address_fault`."""
-    return Finding("address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault),
-                   ADDRESS_REMEDY, field)
+    return Finding(
+        "address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault), ADDRESS_REMEDY, field
+    )
 
 
 def overlap(first: Interface, other: Interface) -> bool:

@@ -61,7 +61,8 @@ def list_entries(
 
 
 confirm_option = click.option(
-    "--confirm-within", type=Time("s", int_range(CONFIRM_TIME)),
+    "--confirm-within",
+    type=Time("s", int_range(CONFIRM_TIME)),
     help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
 )
 
@@ -81,16 +82,25 @@ class _Settings(Command, AppGroup):
     """A command that also has subcommands."""
 
 
-@cluster.group("settings", cls=_Settings, invoke_without_command=True,
-               short_help="Show, change or restore the settings.")
-@click.option("--set", "edits", multiple=True, metavar="KEY=VALUE",
-              help="heartbeat_ms, ping_pongs, lease_s, boot_hold_s, announce_refresh_s, "
-                   "stale_wait_s (or never), preferred (a gateway's name, or none), preferred_delay_min, references, "
-                   "virtual_ip.1, "
-                   "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
-                   "A time may have its unit: 200ms.")
-@click.option("--keep", type=click.Choice(VERBS["resolve_conflict"].arguments["keep"].schema["enum"]),
-              help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.")
+@cluster.group(
+    "settings", cls=_Settings, invoke_without_command=True, short_help="Show, change or restore the settings."
+)
+@click.option(
+    "--set",
+    "edits",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="heartbeat_ms, ping_pongs, lease_s, boot_hold_s, announce_refresh_s, "
+    "stale_wait_s (or never), preferred (a gateway's name, or none), preferred_delay_min, references, "
+    "virtual_ip.1, "
+    "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
+    "A time may have its unit: 200ms.",
+)
+@click.option(
+    "--keep",
+    type=click.Choice(VERBS["resolve_conflict"].arguments["keep"].schema["enum"]),
+    help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.",
+)
 @_how_to_save
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @with_appcontext
@@ -137,8 +147,12 @@ def revert(as_json: bool) -> None:
 
 
 @_subcommand
-@click.option("--before", type=int_range(VERBS["revisions"].arguments["before"]), metavar="REVISION",
-              help="List older revisions than this.")
+@click.option(
+    "--before",
+    type=int_range(VERBS["revisions"].arguments["before"]),
+    metavar="REVISION",
+    help="List older revisions than this.",
+)
 def revisions(before: int | None, as_json: bool) -> None:
     """List the latest revisions and their changes."""
     found = call("revisions", **({} if before is None else {"before": before}))
@@ -196,8 +210,10 @@ def _print_settings(held: Json) -> None:
         say("Both gateways were changed while they could not reach each other. They differ in:")
         for label, here, there in differences.differences(mine["settings"], theirs["settings"]):
             say(f"  {label}: {here} here, {there} there")
-        say("Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
-            "`--keep theirs`.")
+        say(
+            "Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
+            "`--keep theirs`."
+        )
     return None
 
 
@@ -222,14 +238,15 @@ def apply_edit(wanted: Json, edit: str) -> None:
             wanted["advanced"][key] = fields.references(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
             kept = wanted["virtual_ips"]
-            kept[int(part) - 1: int(part)] = [fields.virtual_ip(value)] if value else []
+            kept[int(part) - 1 : int(part)] = [fields.virtual_ip(value)] if value else []
         elif group in ("sync", "backup", "service"):
             _set_end(wanted, group, part, value)
         else:
             raise ValueError("There is no such setting.")
     except ValueError as error:
-        raise ChecksFailed([Finding(
-            "malformed", f"{edit[:80]}: {error}", "Write it as `flask cluster settings --help` says.")]) from None
+        raise ChecksFailed(
+            [Finding("malformed", f"{edit[:80]}: {error}", "Write it as `flask cluster settings --help` says.")]
+        ) from None
 
 
 def _node_id(wanted: Json, name: str) -> str:

@@ -57,9 +57,11 @@ def differences(before: Json, after: Json) -> list[Line]:
     found = [line for line in compare(before, after) if line.before != line.after]
     for key in ("pppoe", "notify"):
         former = {entry["name"]: entry.get("password") for entry in before.get(key, [])}
-        found += [Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
-                  for entry in after.get(key, [])
-                  if former.get(entry["name"], entry.get("password")) != entry.get("password")]  # fmt: skip
+        found += [
+            Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
+            for entry in after.get(key, [])
+            if former.get(entry["name"], entry.get("password")) != entry.get("password")
+        ]
     return found
 
 
@@ -80,8 +82,11 @@ def moves(before: Json, after: Json, first: str = "") -> dict[str, str]:
     former, coming = _reachable(before), _reachable(after)
     places = set(coming.values())
     # An own address that the settings no longer state stays on its interface.
-    gone = [address for address, place in former.items()
-            if address not in coming and (place.kind != "own" or place in places)]  # fmt: skip
+    gone = [
+        address
+        for address, place in former.items()
+        if address not in coming and (place.kind != "own" or place in places)
+    ]
     gone.sort(key=lambda address: address != first)
     return {address: _successor(address, former[address], former, coming) for address in gone[:MAX_MOVES]}
 
@@ -96,8 +101,12 @@ def as_they_are(before: Json, after: Json, ports: Mapping[str, Sequence[Port]]) 
     entries = {entry["port"]: entry for entry in before.get("interfaces", [])}
     for new in after.get("interfaces", []):
         stated = dict(entries.get(new["port"], {}).get("addresses", {}))
-        present = {node: _static(port) for node in new["addresses"].keys() - stated.keys()
-                   for port in ports.get(node, ()) if port["name"] == new["port"]}  # fmt: skip
+        present = {
+            node: _static(port)
+            for node in new["addresses"].keys() - stated.keys()
+            for port in ports.get(node, ())
+            if port["name"] == new["port"]
+        }
         if replaced := {node: own for node, own in present.items() if own and {*own} != {*new["addresses"][node]}}:
             both = stated | replaced
             subnets = {frozenset(ip_interface(address).network for address in own) for own in both.values()}
@@ -106,8 +115,11 @@ def as_they_are(before: Json, after: Json, ports: Mapping[str, Sequence[Port]]) 
 
 
 def _static(port: Port) -> list[str]:
-    found = [str(address) for address in own_addresses(port)
-             if not address_fault(address) and str(address) not in port.get("leased", ())]  # fmt: skip
+    found = [
+        str(address)
+        for address in own_addresses(port)
+        if not address_fault(address) and str(address) not in port.get("leased", ())
+    ]
     return found[:MAX_ADDRESSES]
 
 
@@ -129,18 +141,31 @@ class _Place(NamedTuple):
 def _reachable(settings: Json) -> dict[str, _Place]:
     """Return the addresses that the settings give the gateways; the virtual IPs come first."""
     found = [(entry["address"], _Place("virtual", entry["port"])) for entry in settings["virtual_ips"]]
-    found += [(address, _Place("own", entry["port"], node)) for entry in settings.get("interfaces", [])
-              for node, addresses in entry["addresses"].items() for address in addresses]  # fmt: skip
-    found += [(entry["address"], _Place(kind, entry["port"]))
-              for kind in ("networks", "aliases") for entry in settings.get(kind, [])]  # fmt: skip
+    found += [
+        (address, _Place("own", entry["port"], node))
+        for entry in settings.get("interfaces", [])
+        for node, addresses in entry["addresses"].items()
+        for address in addresses
+    ]
+    found += [
+        (entry["address"], _Place(kind, entry["port"]))
+        for kind in ("networks", "aliases")
+        for entry in settings.get(kind, [])
+    ]
     return {str(ip_interface(address).ip): place for address, place in found}
 
 
 def _successor(address: str, place: _Place, former: dict[str, _Place], coming: dict[str, _Place]) -> str:
     def fitness(other: str) -> tuple[bool, ...]:
         there, replaces = coming[other], other not in former and coming[other].kind == place.kind
-        return (there.node in ("", place.node), (":" in other) == (":" in address), replaces and there == place,
-                there == place and place.kind == "own", there.port == place.port, replaces)  # fmt: skip
+        return (
+            there.node in ("", place.node),
+            (":" in other) == (":" in address),
+            replaces and there == place,
+            there == place and place.kind == "own",
+            there.port == place.port,
+            replaces,
+        )
 
     return max(coming, key=fitness, default="")
 
@@ -166,15 +191,25 @@ def _name(settings: Json, node_id: str) -> str:
 def _addresses(settings: Json) -> Iterator[tuple[str, str]]:
     yield Sentence("Gateways"), ", ".join(node["name"] for node in settings["nodes"])
     for number, vip in enumerate(settings["virtual_ips"], 1):
-        yield Sentence("Virtual IP %(n)s", n=number), _listed(
-            _on(vip), vip.get("off_subnet") and Sentence("outside the interface's subnet"),
-            vip.get("virtual_mac") and Sentence("virtual MAC"))
+        yield (
+            Sentence("Virtual IP %(n)s", n=number),
+            _listed(
+                _on(vip),
+                vip.get("off_subnet") and Sentence("outside the interface's subnet"),
+                vip.get("virtual_mac") and Sentence("virtual MAC"),
+            ),
+        )
     for link in settings["links"]:
         for node_id, end in link["ends"].items():
             name = _name(settings, node_id)
-            yield {"sync": Sentence("Sync link, %(name)s", name=name),
-                   "backup": Sentence("Backup link, %(name)s", name=name),
-                   "service": Sentence("Guest network, %(name)s", name=name)}[link["kind"]], _on(end)  # fmt: skip
+            yield (
+                {
+                    "sync": Sentence("Sync link, %(name)s", name=name),
+                    "backup": Sentence("Backup link, %(name)s", name=name),
+                    "service": Sentence("Guest network, %(name)s", name=name),
+                }[link["kind"]],
+                _on(end),
+            )
     for entry in settings.get("interfaces", []):
         for node_id, addresses in entry["addresses"].items():
             label = Sentence("Own addresses on %(port)s, %(name)s", port=entry["port"], name=_name(settings, node_id))
@@ -183,42 +218,61 @@ def _addresses(settings: Json) -> Iterator[tuple[str, str]]:
 
 def _networks(settings: Json) -> Iterator[tuple[str, str]]:
     for network in settings.get("networks", []):
-        yield Sentence("Network %(name)s", name=network["address"]), _listed(
-            network.get("name"), _on(network),
-            network.get("advertise") and Sentence("router advertisements: %(mode)s", mode=network["advertise"]),
-            network.get("dns") and f"DNS {network['dns']}")
+        yield (
+            Sentence("Network %(name)s", name=network["address"]),
+            _listed(
+                network.get("name"),
+                _on(network),
+                network.get("advertise") and Sentence("router advertisements: %(mode)s", mode=network["advertise"]),
+                network.get("dns") and f"DNS {network['dns']}",
+            ),
+        )
     if aliases := settings.get("aliases"):
         yield Sentence("IP aliases"), str(len(aliases))
     for route in settings.get("routes", []):
-        yield Sentence("Route to %(network)s", network=route["destination"]), _listed(
-            Sentence("via %(router)s", router=route["via"]), route.get("port"))
+        yield (
+            Sentence("Route to %(network)s", network=route["destination"]),
+            _listed(Sentence("via %(router)s", router=route["via"]), route.get("port")),
+        )
 
 
 def _aliases(settings: Json) -> dict[str, str]:
-    return {Sentence("IP alias %(address)s", address=alias["address"]): _listed(alias["port"], alias.get("note"))
-            for alias in settings.get("aliases", [])}  # fmt: skip
+    return {
+        Sentence("IP alias %(address)s", address=alias["address"]): _listed(alias["port"], alias.get("note"))
+        for alias in settings.get("aliases", [])
+    }
 
 
 def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
     for entry in settings.get("pppoe", []):
-        yield Sentence("PPPoE %(name)s", name=entry["name"]), _listed(
-            Sentence("%(user)s on %(port)s", user=entry["user"], port=entry["port"]),
-            entry["service"] and Sentence("service %(name)s", name=entry["service"]),
-            entry["concentrator"] and Sentence("access concentrator %(name)s", name=entry["concentrator"]),
-            f"MTU {entry['mtu']}", entry["default_route"] and Sentence("default route"),
-            not entry["enabled"] and Sentence("disabled"))
+        yield (
+            Sentence("PPPoE %(name)s", name=entry["name"]),
+            _listed(
+                Sentence("%(user)s on %(port)s", user=entry["user"], port=entry["port"]),
+                entry["service"] and Sentence("service %(name)s", name=entry["service"]),
+                entry["concentrator"] and Sentence("access concentrator %(name)s", name=entry["concentrator"]),
+                f"MTU {entry['mtu']}",
+                entry["default_route"] and Sentence("default route"),
+                not entry["enabled"] and Sentence("disabled"),
+            ),
+        )
     for entry in settings.get("notify", []):
         mail = entry["kind"] == "mail"
-        yield Sentence("Notification %(name)s", name=entry["name"]), _listed(
-            shown_address(entry), mail and entry["security"],
-            entry["user"] and Sentence("user %(name)s", name=entry["user"]),
-            entry["sender"] and Sentence("from %(address)s", address=entry["sender"]),
-            entry["recipients"] and Sentence("to %(addresses)s", addresses=", ".join(entry["recipients"])),
-            entry["fingerprint"] and Sentence("certificate %(fingerprint)s", fingerprint=entry["fingerprint"]),
-            Sentence("lowest severity: %(severity)s", severity=entry["least"]),
-            Sentence("at most every %(n)s min", n=entry["repeat_min"]),
-            entry["remind_h"] and Sentence("reminder every %(n)s h", n=entry["remind_h"]),
-            not entry["enabled"] and Sentence("disabled"))
+        yield (
+            Sentence("Notification %(name)s", name=entry["name"]),
+            _listed(
+                shown_address(entry),
+                mail and entry["security"],
+                entry["user"] and Sentence("user %(name)s", name=entry["user"]),
+                entry["sender"] and Sentence("from %(address)s", address=entry["sender"]),
+                entry["recipients"] and Sentence("to %(addresses)s", addresses=", ".join(entry["recipients"])),
+                entry["fingerprint"] and Sentence("certificate %(fingerprint)s", fingerprint=entry["fingerprint"]),
+                Sentence("lowest severity: %(severity)s", severity=entry["least"]),
+                Sentence("at most every %(n)s min", n=entry["repeat_min"]),
+                entry["remind_h"] and Sentence("reminder every %(n)s h", n=entry["remind_h"]),
+                not entry["enabled"] and Sentence("disabled"),
+            ),
+        )
 
 
 def _advanced(settings: Json) -> Iterator[tuple[str, str]]:
@@ -229,11 +283,17 @@ def _advanced(settings: Json) -> Iterator[tuple[str, str]]:
     yield Sentence("Address lease"), f"{advanced['lease_s']} s"
     yield Sentence("Start-up delay"), f"{advanced['boot_hold_s']} s"
     yield Sentence("Announcement interval"), f"{advanced['announce_refresh_s']} s"
-    yield Sentence("Extra wait with outdated data"), (
-        Sentence("until an operator takes over") if wait_s is None else _time(wait_s) if wait_s else none)
+    yield (
+        Sentence("Extra wait with outdated data"),
+        (Sentence("until an operator takes over") if wait_s is None else _time(wait_s) if wait_s else none),
+    )
     yield Sentence("Reference addresses"), ", ".join(advanced["references"]) or none
-    yield Sentence("Preferred gateway"), none if not preferred else Sentence(
-        "%(name)s, after %(n)s min", name=_name(settings, preferred), n=advanced["preferred_delay_min"])
+    yield (
+        Sentence("Preferred gateway"),
+        none
+        if not preferred
+        else Sentence("%(name)s, after %(n)s min", name=_name(settings, preferred), n=advanced["preferred_delay_min"]),
+    )
 
 
 def _time(seconds: int) -> str:

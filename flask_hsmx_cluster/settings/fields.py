@@ -33,8 +33,12 @@ def hosts(written: parsing.ParsedAddress) -> list[Interface]:
 def with_prefix(written: parsing.ParsedAddress) -> Interface:
     """Return one address, whose prefix length must have been written."""
     if written.prefix is None:
-        raise ValueError(_("Add the prefix length, for example %(example)s.",
-                           example=f"{written.first}/{24 if written.first.version == 4 else 64}"))
+        raise ValueError(
+            _(
+                "Add the prefix length, for example %(example)s.",
+                example=f"{written.first}/{24 if written.first.version == 4 else 64}",
+            )
+        )
     return hosts(written)[0]
 
 
@@ -107,8 +111,9 @@ def virtual_ip(text: str) -> dict[str, Any]:
     where, *options = text.split(",")
     ticks = {parsing.tidy(option).lower() for option in options}
     if unknown := ticks - {"off-subnet", "virtual-mac"}:
-        raise ValueError(_("There is no option %(name)s. The options are off-subnet and virtual-mac.",
-                           name=min(unknown)))
+        raise ValueError(
+            _("There is no option %(name)s. The options are off-subnet and virtual-mac.", name=min(unknown))
+        )
     return {**end(where), "off_subnet": "off-subnet" in ticks, "virtual_mac": "virtual-mac" in ticks}
 
 
@@ -180,11 +185,13 @@ class NamedEntries:
         if not new:
             self.named(settings, name)
         elif name in rows:
-            raise ChecksFailed([Finding(
-                "duplicate", self.taken(name), _("Choose another name."), f"{self.key}.{len(rows)}.name")])
+            raise ChecksFailed(
+                [Finding("duplicate", self.taken(name), _("Choose another name."), f"{self.key}.{len(rows)}.name")]
+            )
         elif len(rows) >= self.limit:
-            raise ChecksFailed([Finding(
-                "count", _("At most %(n)s entries are allowed.", n=self.limit), _("Remove one first."))])
+            raise ChecksFailed(
+                [Finding("count", _("At most %(n)s entries are allowed.", n=self.limit), _("Remove one first."))]
+            )
         return {**settings, self.key: list({**rows, name: row}.values())}
 
     def removed(self, settings: Json, name: str) -> Json:

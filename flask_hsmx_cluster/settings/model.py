@@ -173,10 +173,15 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
     try:
         return read(Settings, data)
     except ValueError as error:
-        raise ChecksFailed([Finding(
-            "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.200}"),
-            Sentence("Send them in the format that `flask cluster settings --json` shows."),
-        )]) from None  # fmt: skip
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.200}"),
+                    Sentence("Send them in the format that `flask cluster settings --json` shows."),
+                )
+            ]
+        ) from None
 
 
 def timing_of(advanced: Advanced) -> Timing:

@@ -35,18 +35,31 @@ NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
 _PREFIX = re.compile(
     rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
     r"| (?:(?:subnet[ -]?|net)?mask|prefix(?:[ -]?len(?:gth)?)?|cidr)[ :=]*([0-9][0-9a-fx.]*)"
-    rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)", re.I)
+    rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)",
+    re.I,
+)
 #: Longest text that is a time, characters.
 MAX_TIME_LENGTH = 32
 #: The numbers of the advanced settings, each with its unit; a count has none.
 UNITS = {
-    "heartbeat_ms": "ms", "ping_pongs": "", "lease_s": "s", "boot_hold_s": "s", "announce_refresh_s": "s",
+    "heartbeat_ms": "ms",
+    "ping_pongs": "",
+    "lease_s": "s",
+    "boot_hold_s": "s",
+    "announce_refresh_s": "s",
     "preferred_delay_min": "min",
 }
-_MS = {name: ms for ms, names in (
-    (1, "ms msec millisecond milliseconds"), (1000, "s sec secs second seconds"),
-    (60_000, "m min mins minute minutes"), (3_600_000, "h hr hrs hour hours"), (86_400_000, "d day days"),
-) for name in names.split()}
+_MS = {
+    name: ms
+    for ms, names in (
+        (1, "ms msec millisecond milliseconds"),
+        (1000, "s sec secs second seconds"),
+        (60_000, "m min mins minute minutes"),
+        (3_600_000, "h hr hrs hour hours"),
+        (86_400_000, "d day days"),
+    )
+    for name in names.split()
+}
 _NUMBER = r"[0-9]+(?:[.,][0-9]+)?|\.[0-9]+"
 _TIME_PART = rf"({_NUMBER}) ?([a-z]+) ?"
 
@@ -92,8 +105,12 @@ def take(text: str) -> tuple[ParsedAddress, str]:
             raise ValueError(_("Write the interface's name after the @."))
         prefix, at = _prefix(text, found.end(), first, prefix)
     if text[at : at + 1] not in " ,;#":
-        raise ValueError(_("“%(what)s” after the address is not understood. A range is written 10.0.0.7-10.0.0.9.",
-                           what=text[at : at + 40]))
+        raise ValueError(
+            _(
+                "“%(what)s” after the address is not understood. A range is written 10.0.0.7-10.0.0.9.",
+                what=text[at : at + 40],
+            )
+        )
     return ParsedAddress(first, last, prefix, name), text[at:].lstrip(" ,;")
 
 
@@ -103,8 +120,12 @@ def parse_address(text: str) -> ParsedAddress:
         raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
     written, rest = take(tidy(text))
     if rest:
-        raise ValueError(_("“%(what)s” after the address is not understood. Write one address, and a prefix length "
-                           "after a slash.", what=rest[:40]))
+        raise ValueError(
+            _(
+                "“%(what)s” after the address is not understood. Write one address, and a prefix length after a slash.",
+                what=rest[:40],
+            )
+        )
     return written
 
 
@@ -168,7 +189,7 @@ def _no_address(text: str) -> ValueError:
 def _last(first: Address, found: re.Match[str]) -> Address:
     if found.re is _LAST:
         last = _address(found[1])
-    elif first.version == 6 or (" " in found[0] and re.match(rf" (?!{NETMASK})\w", found.string[found.end():])):
+    elif first.version == 6 or (" " in found[0] and re.match(rf" (?!{NETMASK})\w", found.string[found.end() :])):
         # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:
@@ -185,8 +206,9 @@ def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[i
     while found := _PREFIX.match(text, at):
         length = _length("".join(found.groups("")), address)
         if before not in (None, length):
-            raise ValueError(_("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.",
-                               one=before, other=length))
+            raise ValueError(
+                _("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.", one=before, other=length)
+            )
         before, at = length, found.end()
     return before, at
 
@@ -197,15 +219,17 @@ def _length(text: str, address: Address) -> int:
         return int(number[1])
     hexadecimal = text.lower().startswith("0x")
     if address.version == 6 or not (hexadecimal or text.count(".") > 1):
-        raise ValueError(_("The prefix length after the slash is a number from 1 to %(most)s.",
-                           most=address.max_prefixlen))
+        raise ValueError(
+            _("The prefix length after the slash is a number from 1 to %(most)s.", most=address.max_prefixlen)
+        )
     try:
         bits = f"{int(IPv4Address(int(text, 16) if hexadecimal else text)):032b}"
     except ValueError:
         bits = ""
     if not bits or "01" in bits:
-        raise ValueError(_("%(mask)s is not a netmask. Write one like 255.255.255.0, or a prefix length like /24.",
-                           mask=text[:40]))
+        raise ValueError(
+            _("%(mask)s is not a netmask. Write one like 255.255.255.0, or a prefix length like /24.", mask=text[:40])
+        )
     return bits.count("1")
 
 
@@ -230,8 +254,14 @@ def parse_time(text: str, unit: str) -> int:
         raise ValueError(_("This may be thousands or a fraction. Write it without point or comma."))
     value = sum(Fraction(number.replace(",", ".")) * _MS[name] for number, name in parts) / Fraction(_MS[unit])
     if value.denominator != 1:
-        raise ValueError(_("This is set in whole %(unit)s: enter %(low)s or %(high)s.",
-                           unit=unit, low=int(value), high=int(value) + 1))
+        raise ValueError(
+            _(
+                "This is set in whole %(unit)s: enter %(low)s or %(high)s.",
+                unit=unit,
+                low=int(value),
+                high=int(value) + 1,
+            )
+        )
     return int(value)
 
 

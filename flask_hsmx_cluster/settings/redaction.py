@@ -21,18 +21,32 @@ _SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
 _FORMS = (
     (re.compile(r"(://)[^\s/]*@"), rf"\1{REDACTED}@"),
     (re.compile(r"(https?://[^\s/?]+)[/?][^\s\"']+", re.IGNORECASE), rf"\1/{REDACTED}"),
-    (re.compile(rf"""((?:{_SECRET_WORDS})["']?(?:=|: (?=["']))|--(?:{_SECRET_WORDS}) |Bearer )("[^"]*"|'[^']*'|\S+)""",
-                re.IGNORECASE), rf"\1{REDACTED}"),
+    (
+        re.compile(
+            rf"""((?:{_SECRET_WORDS})["']?(?:=|: (?=["']))|--(?:{_SECRET_WORDS}) |Bearer )("[^"]*"|'[^']*'|\S+)""",
+            re.IGNORECASE,
+        ),
+        rf"\1{REDACTED}",
+    ),
     (re.compile(r"(?<![\w-])[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3,}(?![\w-])"), REDACTED),  # a pairing code
     (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY.*", re.DOTALL), REDACTED),
-)  # fmt: skip
+)
 
 
 def secrets_in(data: Any) -> set[str]:
     """Return the secrets in JSON data, in each form in which a message may quote them."""
-    return {form for secret in _secrets_in(data) if len(secret) >= SHORTEST_SECRET
-            for form in (secret, quote(secret, safe="", errors="replace"), unquote(secret), json.dumps(secret)[1:-1],
-                         base64.b64encode(secret.encode(errors="replace")).decode())}  # fmt: skip
+    return {
+        form
+        for secret in _secrets_in(data)
+        if len(secret) >= SHORTEST_SECRET
+        for form in (
+            secret,
+            quote(secret, safe="", errors="replace"),
+            unquote(secret),
+            json.dumps(secret)[1:-1],
+            base64.b64encode(secret.encode(errors="replace")).decode(),
+        )
+    }
 
 
 def without(text: str, secrets: Collection[str]) -> str:
@@ -54,8 +68,12 @@ def redacted(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
     if depth > 20:
         return REDACTED
     if isinstance(data, dict):
-        return {key: REDACTED if isinstance(value, str) and _SECRET_KEY.search(str(key))
-                else redacted(value, secrets, depth + 1) for key, value in data.items()}  # fmt: skip
+        return {
+            key: REDACTED
+            if isinstance(value, str) and _SECRET_KEY.search(str(key))
+            else redacted(value, secrets, depth + 1)
+            for key, value in data.items()
+        }
     return [redacted(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
 
 

@@ -72,8 +72,9 @@ def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> Non
                 body[key] = parsing.parse_time(body[key], "s")
     except ValueError as error:
         where = where.removeprefix("settings.")[:120]
-        raise ChecksFailed([Finding(
-            "malformed", f"{where}: {error}", _("Correct it, and try again."), where)]) from None
+        raise ChecksFailed(
+            [Finding("malformed", f"{where}: {error}", _("Correct it, and try again."), where)]
+        ) from None
 
 
 def _without_ranges(aliases: list[Any]) -> Iterator[Any]:
@@ -144,7 +145,11 @@ def _unknown_keys(data: object, kind: Any, path: str) -> Iterator[Finding]:
                 yield from _unknown_keys(value, known[key], f"{path}.{key}")
             else:
                 near = get_close_matches(key[:60].lower(), known, n=1)
-                remedy = Sentence("Did you mean %(near)s?",
-                                  near=repr(near[0])) if near else Sentence("Known: %(known)s.", known=", ".join(known))
-                yield Finding("malformed",
-                              Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path), remedy)
+                remedy = (
+                    Sentence("Did you mean %(near)s?", near=repr(near[0]))
+                    if near
+                    else Sentence("Known: %(known)s.", known=", ".join(known))
+                )
+                yield Finding(
+                    "malformed", Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path), remedy
+                )

@@ -54,8 +54,19 @@ def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -
         shown = changes(held, wanted)
         if shown["differences"] and (action == "review" or any(move.yours for move in shown["moves"])):
             fields = [(name, value) for name, value in request.form.items(multi=True) if name != "action"]
-            abort(make_response(page("revision_review", held=held, changes=shown, fields=fields, cancel_url=cancel_url,
-                                     editable=editable, heading=_("Review the changes"))))  # fmt: skip
+            abort(
+                make_response(
+                    page(
+                        "revision_review",
+                        held=held,
+                        changes=shown,
+                        fields=fields,
+                        cancel_url=cancel_url,
+                        editable=editable,
+                        heading=_("Review the changes"),
+                    )
+                )
+            )
     on_trial = trial_arguments(held) if action in ("review", "try", "apply") else {}
     return call("propose", settings=wanted, base_revision=held["revision"], **on_trial)
 
@@ -93,9 +104,11 @@ def banner(status: Json | None) -> Json:
     cluster = (status or {}).get("cluster") or {}
     waiting = cluster.get("unconfirmed")
     return {
-        "waiting": waiting, "reverted": cluster.get("reverted"), "form": ActionForm(formdata=None) if waiting else None,
+        "waiting": waiting,
+        "reverted": cluster.get("reverted"),
+        "form": ActionForm(formdata=None) if waiting else None,
         "back": next((move for move in linked(waiting["moves_back"]) if move.yours), None) if waiting else None,
-    }  # fmt: skip
+    }
 
 
 def _own_address() -> str:

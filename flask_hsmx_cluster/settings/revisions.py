@@ -232,19 +232,22 @@ def prepare(heads: Heads, revision: Revision) -> Heads:
         return heads
     if heads.prepared is not None and heads.prepared.author != revision.author:
         raise RevisionRefused(
-            "busy", Sentence("The settings are being changed on the other gateway right now."),
-            Sentence("Reload the settings, and repeat the change.")
+            "busy",
+            Sentence("The settings are being changed on the other gateway right now."),
+            Sentence("Reload the settings, and repeat the change."),
         )
     parents = {revision.parent, revision.merged}
     if heads.applied.digest not in parents:
         raise RevisionRefused(
-            "diverged", Sentence("The settings were changed on the other gateway meanwhile."),
-            Sentence("Reload the settings, and repeat the change.")
+            "diverged",
+            Sentence("The settings were changed on the other gateway meanwhile."),
+            Sentence("Reload the settings, and repeat the change."),
         )
     if heads.conflict is not None and heads.conflict.digest not in parents:
         raise RevisionRefused(
-            "conflict", Sentence("Both gateways were edited, and their settings conflict."),
-            Sentence("First choose which settings to keep.")
+            "conflict",
+            Sentence("Both gateways were edited, and their settings conflict."),
+            Sentence("First choose which settings to keep."),
         )
     return replace(heads, prepared=revision)
 

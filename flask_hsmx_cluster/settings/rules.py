@@ -78,21 +78,32 @@ def detection_ms(settings: Settings) -> float:
 
 def _check_nodes(settings: Settings) -> Iterator[Finding]:
     if not 1 <= len(settings.nodes) <= 2:
-        yield Finding("node_count", Sentence("A cluster has one or two gateways."),
-                      Sentence("Remove the extra entries."), "nodes")
+        yield Finding(
+            "node_count", Sentence("A cluster has one or two gateways."), Sentence("Remove the extra entries."), "nodes"
+        )
     for at, node in enumerate(settings.nodes):
         if not _NODE_ID.fullmatch(node.node_id):
-            yield Finding("node_id", Sentence("A gateway's id is malformed."), Sentence("Do not change it."),
-                          f"nodes.{at}.node_id")
+            yield Finding(
+                "node_id",
+                Sentence("A gateway's id is malformed."),
+                Sentence("Do not change it."),
+                f"nodes.{at}.node_id",
+            )
         if not node.name.strip() or len(node.name) > 64:
             yield Finding(
-                "node_name", Sentence("A gateway's name must have 1 to 64 characters."), Sentence("Give it a name."),
-                f"nodes.{at}.name"
+                "node_name",
+                Sentence("A gateway's name must have 1 to 64 characters."),
+                Sentence("Give it a name."),
+                f"nodes.{at}.name",
             )
     for first, other in combinations(settings.nodes, 2):
         if first.node_id == other.node_id:
-            yield Finding("node_id", Sentence("Both gateways have the same id."),
-                          Sentence("Check whether one gateway's disk is a copy of the other gateway's."), "nodes")
+            yield Finding(
+                "node_id",
+                Sentence("Both gateways have the same id."),
+                Sentence("Check whether one gateway's disk is a copy of the other gateway's."),
+                "nodes",
+            )
         if first.name.strip().lower() == other.name.strip().lower():
             yield Finding(
                 "node_name",
@@ -128,12 +139,18 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
                 )
         for link in settings.links:
             if link.kind != "service" and any(end.port == vip.port for end in link.ends.values()):
-                yield Finding("virtual_ip_on_cable",
-                              Sentence("The virtual IP %(ip)s is on %(port)s, the interface of the %(link)s. No "
-                                       "guests are there.", ip=vip.address.ip, port=vip.port,
-                                       link=LINK_NAMES[link.kind]),
-                              Sentence("Choose the interface of a guest network."), f"virtual_ips.{at}.port",
-                              blocking=False)
+                yield Finding(
+                    "virtual_ip_on_cable",
+                    Sentence(
+                        "The virtual IP %(ip)s is on %(port)s, the interface of the %(link)s. No guests are there.",
+                        ip=vip.address.ip,
+                        port=vip.port,
+                        link=LINK_NAMES[link.kind],
+                    ),
+                    Sentence("Choose the interface of a guest network."),
+                    f"virtual_ips.{at}.port",
+                    blocking=False,
+                )
 
 
 def _no_port(field: str) -> Finding:
@@ -150,17 +167,26 @@ def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str,
                 yield Finding(
                     "port_missing",
                     Sentence("%(name)s has no interface %(port)s.", name=node.name, port=vip.port),
-                    Sentence("Interface names must be the same on both gateways. Choose another interface, or rename "
-                             "it on that gateway."),
+                    Sentence(
+                        "Interface names must be the same on both gateways. Choose another interface, or rename "
+                        "it on that gateway."
+                    ),
                     f"virtual_ips.{at}.port",
                 )
             elif not vip.off_subnet and not any(vip.address.ip in own.network for own in own_addresses(port)):
-                yield Finding("off_subnet",
-                              Sentence("%(ip)s is not in a subnet that %(name)s has on %(port)s.",
-                                       ip=vip.address.ip, name=node.name, port=vip.port),
-                              Sentence("Choose another address or interface, or allow an address outside the "
-                                       "interface's subnet."),
-                              f"virtual_ips.{at}.address")
+                yield Finding(
+                    "off_subnet",
+                    Sentence(
+                        "%(ip)s is not in a subnet that %(name)s has on %(port)s.",
+                        ip=vip.address.ip,
+                        name=node.name,
+                        port=vip.port,
+                    ),
+                    Sentence(
+                        "Choose another address or interface, or allow an address outside the interface's subnet."
+                    ),
+                    f"virtual_ips.{at}.address",
+                )
 
 
 def _check_links(settings: Settings) -> Iterator[Finding]:
@@ -173,8 +199,12 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
             "links.sync",
         )
     for kind in sorted({kind for kind in kinds if kinds.count(kind) > 1}):
-        yield Finding("duplicate", Sentence("The %(link)s is entered twice.", link=LINK_NAMES[kind]),
-                      Sentence("Remove one."), f"links.{kind}")
+        yield Finding(
+            "duplicate",
+            Sentence("The %(link)s is entered twice.", link=LINK_NAMES[kind]),
+            Sentence("Remove one."),
+            f"links.{kind}",
+        )
     members = {node.node_id: node.name for node in settings.nodes}
     for link in settings.links:
         for node_id in link.ends:
@@ -183,10 +213,14 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
                 yield Finding("link_end", Sentence("A link ends on an unknown gateway."), NO_MEMBER, where)
         for node_id, name in members.items():
             if node_id not in link.ends:
-                yield Finding("link_end_missing",
-                              Sentence("The %(link)s has no interface and address on %(name)s.",
-                                       link=LINK_NAMES[link.kind], name=name),
-                              Sentence("Enter them, or remove the link."), f"links.{link.kind}.{node_id}.port")
+                yield Finding(
+                    "link_end_missing",
+                    Sentence(
+                        "The %(link)s has no interface and address on %(name)s.", link=LINK_NAMES[link.kind], name=name
+                    ),
+                    Sentence("Enter them, or remove the link."),
+                    f"links.{link.kind}.{node_id}.port",
+                )
         for node_id, end in link.ends.items():
             yield from _check_end(link, node_id, end)
         yield from _check_ends_together(link)
@@ -206,11 +240,14 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
     (_, first), (node_id, other) = link.ends.items()
     name, field = LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
     if first.address.version != other.address.version:
-        yield Finding("link_family",
-                      Sentence("The %(link)s has an IPv4 address on one gateway and an IPv6 address on the other "
-                               "gateway.",
-                               link=name),
-                      Sentence("Use the same IP version on both gateways."), field)
+        yield Finding(
+            "link_family",
+            Sentence(
+                "The %(link)s has an IPv4 address on one gateway and an IPv6 address on the other gateway.", link=name
+            ),
+            Sentence("Use the same IP version on both gateways."),
+            field,
+        )
     elif first.address.ip == other.address.ip:
         yield Finding(
             "duplicate",
@@ -219,11 +256,18 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
             field,
         )
     elif first.address.ip not in other.address.network or other.address.ip not in first.address.network:
-        yield Finding("link_routed",
-                      Sentence("The ends of the %(link)s, %(address)s and %(other)s, are in different subnets.",
-                               link=name, address=first.address, other=other.address),
-                      Sentence("This works only through a router. On a direct cable, use one subnet for both ends."),
-                      field, blocking=False)
+        yield Finding(
+            "link_routed",
+            Sentence(
+                "The ends of the %(link)s, %(address)s and %(other)s, are in different subnets.",
+                link=name,
+                address=first.address,
+                other=other.address,
+            ),
+            Sentence("This works only through a router. On a direct cable, use one subnet for both ends."),
+            field,
+            blocking=False,
+        )
 
 
 def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -252,13 +296,18 @@ def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list
 def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
-        yield Finding("port_missing", Sentence("%(name)s has no interface %(port)s.", name=name, port=end.port),
-                      Sentence("Choose another interface."), f"{where}.port")
+        yield Finding(
+            "port_missing",
+            Sentence("%(name)s has no interface %(port)s.", name=name, port=end.port),
+            Sentence("Choose another interface."),
+            f"{where}.port",
+        )
     elif all(end.address.ip != own.ip for own in own_addresses(port)):
         yield Finding(
             "address_missing",
-            Sentence("%(name)s does not have the address %(ip)s on %(port)s.", name=name, ip=end.address.ip,
-                     port=end.port),
+            Sentence(
+                "%(name)s does not have the address %(ip)s on %(port)s.", name=name, ip=end.address.ip, port=end.port
+            ),
             NETWORK_SETTINGS,
             f"{where}.address",
         )
@@ -273,17 +322,26 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
             if first.port == second.port:
                 yield Finding(
                     "same_port",
-                    Sentence("The %(link)s and the %(other)s are both on %(port)s. One cable fault would cut both.",
-                             port=first.port, **names),
+                    Sentence(
+                        "The %(link)s and the %(other)s are both on %(port)s. One cable fault would cut both.",
+                        port=first.port,
+                        **names,
+                    ),
                     Sentence("Choose another interface."),
                     f"{where}.port",
                 )
             if overlap(first.address, second.address):
-                yield Finding("same_subnet",
-                              Sentence("The %(link)s and the %(other)s are both in %(network)s. Their packets would "
-                                       "use the same interface.",
-                                       network=first.address.network, **names),
-                              Sentence("Use networks that do not overlap."), f"{where}.address")
+                yield Finding(
+                    "same_subnet",
+                    Sentence(
+                        "The %(link)s and the %(other)s are both in %(network)s. Their packets would "
+                        "use the same interface.",
+                        network=first.address.network,
+                        **names,
+                    ),
+                    Sentence("Use networks that do not overlap."),
+                    f"{where}.address",
+                )
 
 
 def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -304,11 +362,19 @@ def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Po
         for link in settings.links if PORT_NAME.fullmatch(vip.port) else ():
             for end in link.ends.values():
                 if end.port != vip.port and overlap(end.address, vip.address) and vip.address.ip not in own:
-                    yield Finding("subnet_overlap",
-                                  Sentence("%(address)s on %(port)s is in the subnet of the %(link)s on %(end)s. "
-                                           "Packets would use the wrong interface.", address=vip.address,
-                                           port=vip.port, link=LINK_NAMES[link.kind], end=end.port),
-                                  Sentence("Use networks that do not overlap."), f"virtual_ips.{at}.address")
+                    yield Finding(
+                        "subnet_overlap",
+                        Sentence(
+                            "%(address)s on %(port)s is in the subnet of the %(link)s on %(end)s. "
+                            "Packets would use the wrong interface.",
+                            address=vip.address,
+                            port=vip.port,
+                            link=LINK_NAMES[link.kind],
+                            end=end.port,
+                        ),
+                        Sentence("Use networks that do not overlap."),
+                        f"virtual_ips.{at}.address",
+                    )
                     break
 
 
@@ -319,49 +385,72 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         if value is not None and not lowest <= value <= highest:
             yield Finding(
                 "bounds",
-                Sentence("%(name)s must be between %(low)s and %(high)s.", name=name, low=lowest,
-                         high=f"{highest}{unit}"),
+                Sentence(
+                    "%(name)s must be between %(low)s and %(high)s.", name=name, low=lowest, high=f"{highest}{unit}"
+                ),
                 Sentence("Enter a number in this range."),
                 f"advanced.{key}",
             )
     if advanced.preferred and advanced.preferred not in {node.node_id for node in settings.nodes}:
         yield Finding(
-            "preferred_unknown", Sentence("The preferred gateway is not in the cluster."),
+            "preferred_unknown",
+            Sentence("The preferred gateway is not in the cluster."),
             Sentence("Choose one of the two gateways, or none."),
             "advanced.preferred",
-        )  # fmt: skip
+        )
     lease_ms = advanced.lease_s * 1000
     if lease_ms <= detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
-        yield Finding("lease_too_short",
-                      Sentence("The address lease of %(seconds)s s is too short. It must exceed the failure detection "
-                               "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
-                               seconds=advanced.lease_s,
-                               ms=f"{detection_ms(settings):.0f}", heartbeat_ms=4 * advanced.heartbeat_ms),
-                      Sentence("Make the lease longer, or the heartbeat interval shorter."), "advanced.lease_s")
+        yield Finding(
+            "lease_too_short",
+            Sentence(
+                "The address lease of %(seconds)s s is too short. It must exceed the failure detection "
+                "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
+                seconds=advanced.lease_s,
+                ms=f"{detection_ms(settings):.0f}",
+                heartbeat_ms=4 * advanced.heartbeat_ms,
+            ),
+            Sentence("Make the lease longer, or the heartbeat interval shorter."),
+            "advanced.lease_s",
+        )
 
 
 def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
-        yield Finding("reference_count",
-                      Sentence("There are more than %(limit)s reference addresses.", limit=MAX_REFERENCES),
-                      Sentence("Remove some."), "advanced.references")
+        yield Finding(
+            "reference_count",
+            Sentence("There are more than %(limit)s reference addresses.", limit=MAX_REFERENCES),
+            Sentence("Remove some."),
+            "advanced.references",
+        )
     ours = {vip.address.ip for vip in settings.virtual_ips}
     ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
         if fault := address_fault(ip_interface(address)):
-            yield Finding("address",
-                          Sentence("The reference address %(address)s %(fault)s.", address=address, fault=fault),
-                          Sentence("Enter a host's address."), where)
+            yield Finding(
+                "address",
+                Sentence("The reference address %(address)s %(fault)s.", address=address, fault=fault),
+                Sentence("Enter a host's address."),
+                where,
+            )
         elif address in references[:at]:
-            yield Finding("duplicate", Sentence("The reference address %(address)s is entered twice.", address=address),
-                          Sentence("Remove one."), where)
+            yield Finding(
+                "duplicate",
+                Sentence("The reference address %(address)s is entered twice.", address=address),
+                Sentence("Remove one."),
+                where,
+            )
         elif address in ours or _is_own(address, known):
-            yield Finding("reference_is_own",
-                          Sentence("The reference address %(address)s belongs to the cluster, so it does not test the "
-                                   "network.", address=address),
-                          Sentence("Enter another machine's address, for example the upstream router's."), where)
+            yield Finding(
+                "reference_is_own",
+                Sentence(
+                    "The reference address %(address)s belongs to the cluster, so it does not test the network.",
+                    address=address,
+                ),
+                Sentence("Enter another machine's address, for example the upstream router's."),
+                where,
+            )
         else:
             yield from _check_on_link(settings, known, address, where)
 
@@ -380,10 +469,14 @@ def _check_on_link(
         if ports is None:
             continue
         if not any(address in own.network for port in ports.values() for own in own_addresses(port)):
-            yield Finding("reference_off_link",
-                          Sentence("The reference address %(address)s is not in a subnet of %(name)s.",
-                                   address=address, name=node.name),
-                          Sentence("Enter the address of a machine that both gateways reach without a router."), where)
+            yield Finding(
+                "reference_off_link",
+                Sentence(
+                    "The reference address %(address)s is not in a subnet of %(name)s.", address=address, name=node.name
+                ),
+                Sentence("Enter the address of a machine that both gateways reach without a router."),
+                where,
+            )
 
 
 def masked(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -104,21 +104,32 @@ class SettingsSync:
         """
         present = heads.applied.settings
         if heads.applied.number != base_revision:
-            raise RequestRefused(Sentence("The settings were changed meanwhile: revision %(number)s is in force.",
-                                          number=heads.applied.number),
-                                 Sentence("Reload the settings, and repeat the change."))
+            raise RequestRefused(
+                Sentence(
+                    "The settings were changed meanwhile: revision %(number)s is in force.", number=heads.applied.number
+                ),
+                Sentence("Reload the settings, and repeat the change."),
+            )
         if heads.conflict is not None:
             raise RequestRefused(
                 Sentence("Both gateways were edited while they could not reach each other."),
-                Sentence("First choose which settings to keep: on the settings page, or with "
-                         "`flask cluster settings --keep mine` (or `theirs`)."),
+                Sentence(
+                    "First choose which settings to keep: on the settings page, or with "
+                    "`flask cluster settings --keep mine` (or `theirs`)."
+                ),
             )
         if settings == present:
             return {}
         if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
-            raise ChecksFailed([Finding(
-                "membership", Sentence("Gateways cannot be added or removed by editing the settings."),
-                Sentence("Leave the gateways unchanged here. Join or leave on the cluster page."))])
+            raise ChecksFailed(
+                [
+                    Finding(
+                        "membership",
+                        Sentence("Gateways cannot be added or removed by editing the settings."),
+                        Sentence("Leave the gateways unchanged here. Join or leave on the cluster page."),
+                    )
+                ]
+            )
         return self._check(settings, present, probe)
 
     def take_way_back(self, revision: Revision, alone: bool) -> None:
@@ -165,8 +176,9 @@ class SettingsSync:
         if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
             # The peer would drop the unknown fields, and then refuse the signature.
             text = Sentence("%(name)s has an older version that does not know all of these settings.", name=other.name)
-            raise ChecksFailed([Finding("protocol_incompatible", text,
-                                        Sentence("Update %(name)s first.", name=other.name))])
+            raise ChecksFailed(
+                [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=other.name))]
+            )
         ports = {cluster.node_id: cluster.heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
         there = False
@@ -212,8 +224,11 @@ class SettingsSync:
                 str(address.ip) for of_node in ports.values() for port in of_node for address in own_addresses(port)
             }
             # An own address that these very settings bring is not there yet, and cannot be tried.
-            changed = {kind: route for kind, route in routes.items()
-                       if former.get(kind) != route and {route.local, route.remote} <= there}
+            changed = {
+                kind: route
+                for kind, route in routes.items()
+                if former.get(kind) != route and {route.local, route.remote} <= there
+            }
             yield from checks.check_http(changed, peer)
             yield from self._check_data(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
@@ -246,9 +261,15 @@ class SettingsSync:
         except BaseException:
             self._abort(digest)
             raise
-        cluster.store.record("settings", "info",
-                             Sentence("Settings revision %(number)s is in force, entered on %(author_name)s.",
-                                      number=revision.number, author_name=revision.author_name))
+        cluster.store.record(
+            "settings",
+            "info",
+            Sentence(
+                "Settings revision %(number)s is in force, entered on %(author_name)s.",
+                number=revision.number,
+                author_name=revision.author_name,
+            ),
+        )
         delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(heads)
         return {"revision": revision.number, "delivered": delivered}
 
@@ -266,8 +287,10 @@ class SettingsSync:
             self._rpc.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
         except ClusterError as error:
             self._cluster.store.record(
-                "settings_pending", "warning", Sentence("The other gateway has not applied the settings yet."),
-                [error.message]
+                "settings_pending",
+                "warning",
+                Sentence("The other gateway has not applied the settings yet."),
+                [error.message],
             )
             return False
         with self._cluster.state_lock:
@@ -300,8 +323,9 @@ class SettingsSync:
         revision = Revision.from_dict(arguments.get("revision"))
         revision.verify(cluster.store.keys())
         if revision.author != sender and not self.is_way_back(revision):
-            raise RevisionRefused("malformed",
-                                  Sentence("A new settings revision must come from the gateway that made it."))
+            raise RevisionRefused(
+                "malformed", Sentence("A new settings revision must come from the gateway that made it.")
+            )
         with cluster.state_lock:
             prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
             self._check_here(revision.settings)
@@ -371,8 +395,9 @@ class SettingsSync:
         if self._failing_since is None:
             self._failing_since = now
         lasts = now - self._failing_since >= timeout_s
-        self.undelivered = ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message),
-                                        error.remedy) if lasts else None
+        self.undelivered = (
+            ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy) if lasts else None
+        )
 
     def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
         """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
@@ -380,11 +405,16 @@ class SettingsSync:
         if theirs > mine or (heard and theirs < mine):
             name = self._cluster.config.node_name if theirs > mine else peer["name"]
             old, new = sorted((mine, theirs))
-            return Sentence("The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
-                            new=new, name=name, old=old), UNDELIVERED_S
+            return Sentence(
+                "The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
+                new=new,
+                name=name,
+                old=old,
+            ), UNDELIVERED_S
         if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
-            return Sentence("%(name)s has not confirmed the settings of revision %(mine)s.",
-                            name=peer["name"], mine=mine), 3 * SYNC_INTERVAL_S
+            return Sentence(
+                "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=mine
+            ), 3 * SYNC_INTERVAL_S
         return None
 
     def _deliver(self) -> str:
@@ -453,28 +483,47 @@ class SettingsSync:
         text = findings[0].text if findings else ""
         if findings and text != self._refused_before:
             cluster.store.record(
-                "settings_refused", "warning", Sentence("New settings do not fit this gateway."),
-                [item.text for item in findings]
+                "settings_refused",
+                "warning",
+                Sentence("New settings do not fit this gateway."),
+                [item.text for item in findings],
             )
         self._refused_before = text
         if findings:
-            raise ChecksFailed(findings,
-                               Sentence("On %(node_name)s: %(text)s", node_name=cluster.config.node_name, text=text))
+            raise ChecksFailed(
+                findings, Sentence("On %(node_name)s: %(text)s", node_name=cluster.config.node_name, text=text)
+            )
 
     def _note_arrival(self, revision: Revision) -> None:
-        self._cluster.store.record("settings", "info",
-                                   Sentence("Settings revision %(number)s of %(author_name)s is in force here too.",
-                                            number=revision.number, author_name=revision.author_name))
+        self._cluster.store.record(
+            "settings",
+            "info",
+            Sentence(
+                "Settings revision %(number)s of %(author_name)s is in force here too.",
+                number=revision.number,
+                author_name=revision.author_name,
+            ),
+        )
 
     def _note_conflict(self, heads: Heads) -> None:
         other = heads.conflict or heads.applied
-        self._cluster.store.record("settings_conflict", "warning",
-                                   Sentence("Both gateways were edited while they could not reach each other. Choose "
-                                            "which settings to keep."),
-                                   [Sentence("in force: revision %(number)s of %(author_name)s",
-                                             number=heads.applied.number, author_name=heads.applied.author_name),
-                                    Sentence("conflicting: revision %(number)s of %(author_name)s",
-                                             number=other.number, author_name=other.author_name)])
+        self._cluster.store.record(
+            "settings_conflict",
+            "warning",
+            Sentence("Both gateways were edited while they could not reach each other. Choose which settings to keep."),
+            [
+                Sentence(
+                    "in force: revision %(number)s of %(author_name)s",
+                    number=heads.applied.number,
+                    author_name=heads.applied.author_name,
+                ),
+                Sentence(
+                    "conflicting: revision %(number)s of %(author_name)s",
+                    number=other.number,
+                    author_name=other.author_name,
+                ),
+            ],
+        )
 
 
 def _origin(data: object) -> Origin:
@@ -523,8 +572,13 @@ def filled(
         for entry in found.get("interfaces", []):
             entry["addresses"] = {own.get(node, node): addresses for node, addresses in entry["addresses"].items()}
     except (KeyError, TypeError, AttributeError) as error:
-        raise ChecksFailed([Finding(
-            "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.100}"),
-            Sentence("Send them in the format that `flask cluster settings --json` shows."),
-        )]) from None  # fmt: skip
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.100}"),
+                    Sentence("Send them in the format that `flask cluster settings --json` shows."),
+                )
+            ]
+        ) from None
     return found

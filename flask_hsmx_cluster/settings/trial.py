@@ -141,8 +141,13 @@ class Trials(Manager):
             if heads and held is self._open():
                 left_s = round(min(max(held.left_s(), 0.0), trial.within_s), 1)
                 on_both = held.on_both or not self._cluster.has_peer(heads)
-                found["unconfirmed"] = {**numbers, "left_s": left_s, "within_s": trial.within_s, "on_both": on_both,
-                                        "moves_back": self._moves_back(heads, trial)}  # fmt: skip
+                found["unconfirmed"] = {
+                    **numbers,
+                    "left_s": left_s,
+                    "within_s": trial.within_s,
+                    "on_both": on_both,
+                    "moves_back": self._moves_back(heads, trial),
+                }
             elif heads and heads.applied.digest == trial.way_back.digest and held.left_s() > -REPORTED_S:
                 found["reverted"] = numbers
         return found
@@ -194,11 +199,14 @@ class Trials(Manager):
         if late and number in (None, late["revision"]):
             return RequestRefused(
                 Sentence("The time to confirm revision %(n)s is up: the former settings return.", n=late["revision"]),
-                Sentence("Save the change again, and confirm it in time."))
+                Sentence("Save the change again, and confirm it in time."),
+            )
         return RequestRefused(
-            Sentence("No settings are waiting for confirmation.") if number is None
+            Sentence("No settings are waiting for confirmation.")
+            if number is None
             else Sentence("Revision %(n)s is not waiting for confirmation.", n=number),
-            Sentence("The list of revisions shows which settings are in force."))
+            Sentence("The list of revisions shows which settings are in force."),
+        )
 
     # -- state ------------------------------------------------------------------------------------------------
 
@@ -209,13 +217,15 @@ class Trials(Manager):
         return held if held and not held.closed else None
 
     def _unsettled(self) -> bool:
-        return any(not held.closed or (held.trial != self._shared and held.left_s() > 0)
-                   for held in self._held.values())
+        return any(
+            not held.closed or (held.trial != self._shared and held.left_s() > 0) for held in self._held.values()
+        )
 
     def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
-        way_back = revisions.draft(Heads(revision), former, revision.author, revision.author_name, due,
-                                   self._cluster.signing_key())  # fmt: skip
+        way_back = revisions.draft(
+            Heads(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
+        )
         self._tell(self._update(Trial(way_back, within_s, user.current()), within_s + APPLYING_S))
 
     def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _Held:
@@ -233,8 +243,9 @@ class Trials(Manager):
                 self._soon(JOB)
         if confirms:
             with user.acting(trial.confirmed_by):
-                self._cluster.store.record("settings_confirmed", "info",
-                                           Sentence("Settings revision %(n)s was confirmed.", n=trial.number))
+                self._cluster.store.record(
+                    "settings_confirmed", "info", Sentence("Settings revision %(n)s was confirmed.", n=trial.number)
+                )
         return held
 
     def _keep(self, held: _Held) -> None:
@@ -243,10 +254,12 @@ class Trials(Manager):
             applied, known = self._cluster.require_heads().applied.digest, held.trial.digest in self._held
             kept = {key: entry for key, entry in self._held.items() if known or key == applied}
             kept[held.trial.digest] = held
-            self._cluster.store.set_trials([
-                json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
-                for entry in kept.values()
-            ])  # fmt: skip
+            self._cluster.store.set_trials(
+                [
+                    json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
+                    for entry in kept.values()
+                ]
+            )
             self._held = kept
 
     # -- the peer ---------------------------------------------------------------------------------------------
@@ -328,6 +341,12 @@ class Trials(Manager):
             return
         self._keep(replace(held, closed=True))
         if reverted:
-            store.record("settings_reverted", "warning", Sentence(
-                "Settings revision %(n)s was not confirmed within %(seconds)s s. The former settings are back.",
-                n=trial.number, seconds=trial.within_s))
+            store.record(
+                "settings_reverted",
+                "warning",
+                Sentence(
+                    "Settings revision %(n)s was not confirmed within %(seconds)s s. The former settings are back.",
+                    n=trial.number,
+                    seconds=trial.within_s,
+                ),
+            )

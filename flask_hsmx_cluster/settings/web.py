@@ -71,11 +71,18 @@ def save() -> Answer:
         return _preview(form, held, ports) if not turned else ("", 204)
     status = call("status")
     if turned:
-        form.attach([Finding(
-            "other_gateway",
-            _("A failover has happened since this page was opened: %(name)s answers at this address now.",
-              name=status["node"]["name"]),
-            _("The two columns have been swapped to match. Check them, and save again."))])
+        form.attach(
+            [
+                Finding(
+                    "other_gateway",
+                    _(
+                        "A failover has happened since this page was opened: %(name)s answers at this address now.",
+                        name=status["node"]["name"],
+                    ),
+                    _("The two columns have been swapped to match. Check them, and save again."),
+                )
+            ]
+        )
         return _settings_page(form, status, held, code=409)
     if action == "edit":
         return _settings_page(form, status, held)
@@ -127,7 +134,11 @@ def _preview(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> An
 
 
 def _settings_page(
-    form: forms.SettingsForm, status: dict[str, Any], held: dict[str, Any], code: int = 200, look: bool = False,
+    form: forms.SettingsForm,
+    status: dict[str, Any],
+    held: dict[str, Any],
+    code: int = 200,
+    look: bool = False,
     **extra: Any,
 ) -> tuple[str, int]:
     ports = web_page.ports()
@@ -151,7 +162,8 @@ def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports
     """Return the form's settings, merged with those that other pages edit."""
     present = held["settings"]
     return {
-        **form.to_settings(present["cluster_id"], present["nodes"]), **networks_edit.kept(present),
+        **form.to_settings(present["cluster_id"], present["nodes"]),
+        **networks_edit.kept(present),
         **interfaces_web.stated(form, held, ports),
     }
 
@@ -170,7 +182,8 @@ def _unmatched(name: str) -> Finding:
     return Finding(
         "port_unmatched",
         _("%(port)s: the other gateway has no interface of this name with a single matching address.", port=name),
-        _("Enter the other gateway's interface and address manually."), blocking=False,
+        _("Enter the other gateway's interface and address manually."),
+        blocking=False,
     )
 
 
@@ -230,18 +243,22 @@ def restore_page(number: int) -> Answer:
     found = call("restore_revision", revision=number, dry_run=True)
     form = forms.RevisionForm(formdata=None, data={"base_revision": str(found["revision"])})
     return page(
-        "revision_review", heading=_("Go back to revision %(n)s", n=number), editable=False,
+        "revision_review",
+        heading=_("Go back to revision %(n)s", n=number),
+        editable=False,
         changes={**found, "moves": review.linked(found["moves"]), "within_s": review.WITHIN_S},
-        fields=[(field.name, field._value()) for field in form], cancel_url=url_for(".revisions"),
-    )  # fmt: skip
+        fields=[(field.name, field._value()) for field in form],
+        cancel_url=url_for(".revisions"),
+    )
 
 
 @needs("administer")
 def restore_revision(number: int) -> Answer:
     """Save a former revision as a new one, on trial."""
     demand(forms.RevisionForm())
-    answer = call("restore_revision", revision=number, base_revision=_posted("base_revision"),
-                  confirm_within_s=review.WITHIN_S)  # fmt: skip
+    answer = call(
+        "restore_revision", revision=number, base_revision=_posted("base_revision"), confirm_within_s=review.WITHIN_S
+    )
     say_saved(answer, call("status")["peer"] is not None)
     return redirect(url_for(".revisions"), 303)
 
@@ -260,8 +277,14 @@ def confirm_settings() -> Answer:
     if answer["delivered"]:
         show_message(_("Revision %(n)s is confirmed and stays in force.", n=answer["revision"]))
     else:
-        show_message(_("Revision %(n)s is confirmed, but the other gateway is not reachable. If it is running and "
-                       "stays cut off, it restores the former settings.", n=answer["revision"]), "warn")
+        show_message(
+            _(
+                "Revision %(n)s is confirmed, but the other gateway is not reachable. If it is running and "
+                "stays cut off, it restores the former settings.",
+                n=answer["revision"],
+            ),
+            "warn",
+        )
     return _back()
 
 

@@ -24,8 +24,9 @@ NOTICES = {
     (True, True): "",
 }
 #: The note on the coverage report of a host without PostgreSQL.
-NOT_POSTGRESQL = Sentence("The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL "
-                          "would share.")
+NOT_POSTGRESQL = Sentence(
+    "The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL would share."
+)
 Kind = Literal["ok", "warn", "bad", "info", "plain"]
 #: A symbol for each kind of status, so that colour is never the only cue.
 SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
@@ -121,7 +122,10 @@ def bare(address: str) -> str:
 def role(name: str) -> str:
     """Return the word for a role."""
     return {
-        "active": _("Active"), "passive": _("Passive"), "standalone": _("Standalone"), "unknown": _("Unreachable"),
+        "active": _("Active"),
+        "passive": _("Passive"),
+        "standalone": _("Standalone"),
+        "unknown": _("Unreachable"),
     }.get(name, name)
 
 
@@ -197,24 +201,39 @@ def _other(status: dict[str, Any]) -> str:
 def faults(status: dict[str, Any]) -> list[str]:
     """Return the health faults of both gateways that the answer about a failover does not name already."""
     named = " ".join(status["readiness"]["reasons"])
-    return [_("%(name)s: %(fault)s", name=gateway["name"], fault=_(item["text"]))
-            for gateway in filter(None, (status["node"], status["peer"])) for item in gateway["health"]
-            if gateway["role"] == "active" or item["text"] not in named]  # fmt: skip
+    return [
+        _("%(name)s: %(fault)s", name=gateway["name"], fault=_(item["text"]))
+        for gateway in filter(None, (status["node"], status["peer"]))
+        for item in gateway["health"]
+        if gateway["role"] == "active" or item["text"] not in named
+    ]
 
 
 def step(name: str, status: dict[str, Any]) -> str:
     """Return the label of a next step, or of an alarm's topic; see :mod:`..alarms`."""
     return {
-        "create": _("Create a cluster"), "pair": _("Show a pairing code"), "failover": _("Fail over …"),
+        "create": _("Create a cluster"),
+        "pair": _("Show a pairing code"),
+        "failover": _("Fail over …"),
         "replace": _("Replace %(name)s …", name=status["peer"]["name"] if status["peer"] else ""),
-        "reconnect": _("Reconnect the sync cable"), "end_maintenance": _("End maintenance …"),
-        "leave": _("Leave the cluster …"), "links": _("Check the links"), "settings": _("Open the settings"),
-        "conflict": _("Compare the settings"), "networks": _("Open IP aliases and networks"),
-        "data": _("Check the replication"), "coverage": _("Check the shared tables"),
-        "services": _("Check the services"), "quarantine": _("Open quarantine"), "files": _("Check the files"),
-        "pppoe": _("Check the PPPoE connections"), "notifications": _("Check the notifications"),
-        "firewall": _("Check the firewall rules"), "certificates": _("Open certificates and upgrades"),
-        "rehearsal": _("Open the rehearsal"), "events": _("Show the events"),
+        "reconnect": _("Reconnect the sync cable"),
+        "end_maintenance": _("End maintenance …"),
+        "leave": _("Leave the cluster …"),
+        "links": _("Check the links"),
+        "settings": _("Open the settings"),
+        "conflict": _("Compare the settings"),
+        "networks": _("Open IP aliases and networks"),
+        "data": _("Check the replication"),
+        "coverage": _("Check the shared tables"),
+        "services": _("Check the services"),
+        "quarantine": _("Open quarantine"),
+        "files": _("Check the files"),
+        "pppoe": _("Check the PPPoE connections"),
+        "notifications": _("Check the notifications"),
+        "firewall": _("Check the firewall rules"),
+        "certificates": _("Open certificates and upgrades"),
+        "rehearsal": _("Open the rehearsal"),
+        "events": _("Show the events"),
     }[name]
 
 
@@ -226,16 +245,23 @@ def path_state(state: str) -> str:
 def reading(name: str) -> str:
     """Return the label for a virtual IP's probe result."""
     return {
-        "held": _("held by this gateway"), "answered": _("the other gateway answers"), "silent": _("does not answer"),
-        "blind": _("unknown"), "no_carrier": _("no carrier"),
-        "conflict": _("another device answers"), "refused": _("refused by this gateway's kernel"),
+        "held": _("held by this gateway"),
+        "answered": _("the other gateway answers"),
+        "silent": _("does not answer"),
+        "blind": _("unknown"),
+        "no_carrier": _("no carrier"),
+        "conflict": _("another device answers"),
+        "refused": _("refused by this gateway's kernel"),
     }.get(name, name)
 
 
 def unprobed(count: int) -> str:
     """Return the warning about new addresses that were saved without a conflict probe."""
-    return _("%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
-             "alarm appears if another device uses one of them.", n=count)
+    return _(
+        "%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
+        "alarm appears if another device uses one of them.",
+        n=count,
+    )
 
 
 def failed_over(answer: dict[str, Any]) -> str:
@@ -262,8 +288,9 @@ def maintenance_plan(status: dict[str, Any]) -> list[str]:
     """Return what switching maintenance on will do."""
     steps = []
     if status["node"]["role"] == "active" and status["peer"] is not None:
-        steps.append(_("%(peer)s takes over %(addresses)s first.",
-                       addresses=addresses(status), peer=status["peer"]["name"]))
+        steps.append(
+            _("%(peer)s takes over %(addresses)s first.", addresses=addresses(status), peer=status["peer"]["name"])
+        )
     return [
         *steps,
         _("During maintenance this gateway takes over only if the other gateway dies, and a few seconds later."),
@@ -278,8 +305,11 @@ def left(status: dict[str, Any], peer_informed: bool) -> str:
     if status["peer"] is None or peer_informed:
         message = _("This gateway has left the cluster.")
     else:
-        message = _("This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave "
-                    "there too.", peer=status["peer"]["name"])
+        message = _(
+            "This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave "
+            "there too.",
+            peer=status["peer"]["name"],
+        )
     return " ".join([message, *_incomplete_copy(status)])
 
 
@@ -293,15 +323,21 @@ def _incomplete_copy(status: dict[str, Any]) -> list[str]:
     following = (status["data"] or {}).get("following", {})
     if not following.get("copying") or not (following["under_way"] or following["error"]):
         return []
-    return [_("The initial copy is not complete, so the shared tables may be empty or partial. If so, this "
-              "gateway's former data is on the page “Archived data”.")]
+    return [
+        _(
+            "The initial copy is not complete, so the shared tables may be empty or partial. If so, this "
+            "gateway's former data is on the page “Archived data”."
+        )
+    ]
 
 
 def _leaving(status: dict[str, Any]) -> list[str]:
     peer = status["peer"]
     if status["node"]["role"] == "standalone":
-        return [_("This gateway does not serve now, so nothing changes for guests."),
-                _("Its cluster settings are removed.")]
+        return [
+            _("This gateway does not serve now, so nothing changes for guests."),
+            _("Its cluster settings are removed."),
+        ]
     if peer is None:
         return [
             _("This gateway releases %(addresses)s. No gateway answers there any more.", addresses=addresses(status)),
@@ -309,18 +345,29 @@ def _leaving(status: dict[str, Any]) -> list[str]:
         ]
     if peer["role"] == "unknown":
         return [
-            _("%(peer)s is unreachable. If it is off, no gateway answers on %(addresses)s any more.",
-              peer=peer["name"], addresses=addresses(status)),
-            _("If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`). This gateway then "
-              "keeps serving.", peer=peer["name"]),
+            _(
+                "%(peer)s is unreachable. If it is off, no gateway answers on %(addresses)s any more.",
+                peer=peer["name"],
+                addresses=addresses(status),
+            ),
+            _(
+                "If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`). This gateway then "
+                "keeps serving.",
+                peer=peer["name"],
+            ),
             _("The cluster settings and the cluster's key are removed from this gateway."),
         ]
     return [
-        _("%(peer)s continues alone with %(addresses)s. If this gateway is active, it fails over first.",
-          peer=peer["name"], addresses=addresses(status)),
+        _(
+            "%(peer)s continues alone with %(addresses)s. If this gateway is active, it fails over first.",
+            peer=peer["name"],
+            addresses=addresses(status),
+        ),
         _("The cluster settings and the cluster's key are removed from this gateway."),
-        _("No gateway can take over from %(peer)s afterwards. To return, join again with a new pairing code.",
-          peer=peer["name"]),
+        _(
+            "No gateway can take over from %(peer)s afterwards. To return, join again with a new pairing code.",
+            peer=peer["name"],
+        ),
     ]
 
 
@@ -328,16 +375,27 @@ def replace_plan(status: dict[str, Any]) -> list[str]:
     """Return what replacing the other gateway will do."""
     peer = status["peer"]["name"]
     return [
-        _("%(peer)s is removed from the cluster, and the cluster gets a new key. %(peer)s cannot return "
-          "automatically.", peer=peer),
-        _("Make sure that %(peer)s is dead. If it still serves guests behind a broken cable, repair the cable "
-          "instead.", peer=peer),
-        _("If %(peer)s is switched on again, it learns that it was replaced and stays out. Press “Replace” on one "
-          "gateway only: if each replaces the other, both answer on the virtual IP.", peer=peer),
+        _(
+            "%(peer)s is removed from the cluster, and the cluster gets a new key. %(peer)s cannot return "
+            "automatically.",
+            peer=peer,
+        ),
+        _(
+            "Make sure that %(peer)s is dead. If it still serves guests behind a broken cable, repair the cable "
+            "instead.",
+            peer=peer,
+        ),
+        _(
+            "If %(peer)s is switched on again, it learns that it was replaced and stays out. Press “Replace” on one "
+            "gateway only: if each replaces the other, both answer on the virtual IP.",
+            peer=peer,
+        ),
         _("This gateway keeps its settings, the virtual IPs and the data, and serves alone."),
         _("Data that only %(peer)s had is lost.", peer=peer),
-        _("You get a pairing code. On the new machine, choose “Join a cluster” and enter the code. The data is then "
-          "copied from this gateway."),
+        _(
+            "You get a pairing code. On the new machine, choose “Join a cluster” and enter the code. The data is then "
+            "copied from this gateway."
+        ),
     ]
 
 
@@ -352,14 +410,26 @@ def preference_status(status: dict[str, Any]) -> str:
     if found is None:
         return ""
     if not found["name"]:
-        return _("This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
-                 time=duration(found["delay_s"])) if status["node"]["role"] == "passive" else ""
+        return (
+            _(
+                "This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
+                time=duration(found["delay_s"]),
+            )
+            if status["node"]["role"] == "passive"
+            else ""
+        )
     if found["left_s"] is not None:
-        return _("%(name)s is the preferred gateway: it takes over again in %(time)s.",
-                 name=found["name"], time=duration(found["left_s"]))
+        return _(
+            "%(name)s is the preferred gateway: it takes over again in %(time)s.",
+            name=found["name"],
+            time=duration(found["left_s"]),
+        )
     if found["why"]:
-        return _("%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
-                 name=found["name"], why=_(found["why"]))
+        return _(
+            "%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
+            name=found["name"],
+            why=_(found["why"]),
+        )
     return ""
 
 
@@ -377,8 +447,11 @@ def take_over_plan(status: dict[str, Any]) -> list[str]:
         if answers
         else _("%(peer)s is unreachable. This gateway cannot tell whether it still serves guests.", peer=peer),
         _("This gateway takes over %(addresses)s now, without waiting for %(peer)s.", addresses=shared, peer=peer),
-        _("If %(peer)s is alive, both answer on the same address (split-brain). Connections break, and guests reach "
-          "either gateway at random.", peer=peer),
+        _(
+            "If %(peer)s is alive, both answer on the same address (split-brain). Connections break, and guests reach "
+            "either gateway at random.",
+            peer=peer,
+        ),
         _("Both gateways then accept writes. When they reach each other again, the writes of one go to quarantine."),
         _("To be safe, first switch %(peer)s off or pull its cable to the guests.", peer=peer),
     ]

@@ -20,9 +20,14 @@ _COUNT, _SECONDS = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+"), re.compile(r"[0-9
 Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
 #: For each style: the CLDR skeleton of its date, and the ``strftime`` format of its time.
 _STYLES: dict[Style, tuple[str, str]] = {
-    "datetime": ("yMMMd", "%H:%M %Z"), "seconds": ("yMMMd", "%H:%M:%S %Z"), "date": ("yMMMd", ""), "day": ("MMMd", ""),
-    "weekday": ("EEEE", ""), "time": ("", "%H:%M"), "clock": ("", "%H:%M:%S"),
-}  # fmt: skip
+    "datetime": ("yMMMd", "%H:%M %Z"),
+    "seconds": ("yMMMd", "%H:%M:%S %Z"),
+    "date": ("yMMMd", ""),
+    "day": ("MMMd", ""),
+    "weekday": ("EEEE", ""),
+    "time": ("", "%H:%M"),
+    "clock": ("", "%H:%M:%S"),
+}
 
 
 @dataclass(frozen=True)

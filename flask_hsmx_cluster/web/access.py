@@ -70,13 +70,18 @@ def guard() -> Response | None:
     by_program = endpoint.rpartition(".")[2].startswith("api_")
     if not state().allows(action):
         if by_program:
-            return json_error(NotAllowed("You may not do this.",
-                                         Sentence("It needs the permission %(action)s.", action=action)))
+            return json_error(
+                NotAllowed("You may not do this.", Sentence("It needs the permission %(action)s.", action=action))
+            )
         abort(403)
     if request.method == "POST" and not is_short():
         if by_program:
-            return json_error(RequestRefused(
-                "The body is too long, or its length is not stated.", "Send less, with a Content-Length."), 413)
+            return json_error(
+                RequestRefused(
+                    "The body is too long, or its length is not stated.", "Send less, with a Content-Length."
+                ),
+                413,
+            )
         abort(413)
     return None
 

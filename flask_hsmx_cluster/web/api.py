@@ -31,13 +31,21 @@ from .page import call, json_error
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
 _WHOLE = re.compile("-?[0-9]{1,19}")
 _ALIAS_ARGUMENTS = {
-    "lines": Argument(str, {
-        "type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."}),
+    "lines": Argument(
+        str,
+        {"type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."},
+    ),
     "port": Argument(str, {"type": "string", "description": "The interface of the lines that name none."}).optional(),
-    "dry_run": BOOLEAN.optional(), "confirm_within_s": CONFIRM_TIME,
-}  # fmt: skip
-_ALIASES = Verb("aliases", ADMINISTER, rest="POST aliases",
-                summary="Add a list of IP aliases, or preview it", arguments=_ALIAS_ARGUMENTS)  # fmt: skip
+    "dry_run": BOOLEAN.optional(),
+    "confirm_within_s": CONFIRM_TIME,
+}
+_ALIASES = Verb(
+    "aliases",
+    ADMINISTER,
+    rest="POST aliases",
+    summary="Add a list of IP aliases, or preview it",
+    arguments=_ALIAS_ARGUMENTS,
+)
 #: Requests that the web app answers itself; the agent has no such verbs.
 _WEB_ONLY = (
     _ALIASES,
@@ -45,11 +53,16 @@ _WEB_ONLY = (
     Verb("promise", VIEW, rest="GET promise", summary="The longest outage for each fault"),
     Verb("data", VIEW, rest="GET data", summary="The replication status"),
     Verb("coverage", VIEW, rest="GET data/coverage", summary="The replication scope of each table"),
-    Verb("export", VIEW, rest="GET data/quarantine/export", summary="All rows as a file",
-         arguments={**ROW_FILTER, "format": choice("json", "csv").optional(default="json")}),
+    Verb(
+        "export",
+        VIEW,
+        rest="GET data/quarantine/export",
+        summary="All rows as a file",
+        arguments={**ROW_FILTER, "format": choice("json", "csv").optional(default="json")},
+    ),
     Verb("support", ADMINISTER, rest="GET support", summary="One file for support, from both gateways"),
     Verb("openapi", VIEW, rest="GET openapi.json", summary="This description"),
-)  # fmt: skip
+)
 #: Every request of the REST API, by path under ``api/`` and method.
 OPERATIONS = {(verb.rest.split()[1], verb.rest.split()[0]): verb for verb in (*VERBS.values(), *_WEB_ONLY) if verb.rest}
 
@@ -67,8 +80,10 @@ def register(blueprint: Blueprint) -> None:
 def _reader(verb: Verb) -> Callable[[], Response]:
     @needs(verb.permission)
     def view() -> Response:
-        query = {name: request.args.get(name, argument.schema.get("default"), type=argument.kind)
-                 for name, argument in (verb.query or verb.arguments).items()}  # fmt: skip
+        query = {
+            name: request.args.get(name, argument.schema.get("default"), type=argument.kind)
+            for name, argument in (verb.query or verb.arguments).items()
+        }
         arguments = {name: value for name, value in query.items() if value is not None or verb.arguments[name].nullable}
         try:
             return jsonify(call(verb.name, **arguments))
@@ -83,16 +98,24 @@ def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], R
     @needs(verb.permission)
     def view() -> Response:
         if not _passes_csrf_check():
-            return json_error(RequestRefused(
-                "The request could have been made by another site.",
-                "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken."), 403)
+            return json_error(
+                RequestRefused(
+                    "The request could have been made by another site.",
+                    "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken.",
+                ),
+                403,
+            )
         try:
             return jsonify(handle(**_arguments(verb.arguments)))
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
         except RequestEntityTooLarge:
-            return json_error(RequestRefused(
-                "The body is longer than the app allows.", "Send less, or raise its MAX_CONTENT_LENGTH."), 413)
+            return json_error(
+                RequestRefused(
+                    "The body is longer than the app allows.", "Send less, or raise its MAX_CONTENT_LENGTH."
+                ),
+                413,
+            )
 
     view.__name__ = f"api_post_{verb.name}"
     return view
@@ -120,8 +143,10 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     if (request.content_length or 0) > MAX_BODY:
         raise _Malformed(Sentence("The body is longer than %(limit)s bytes.", limit=MAX_BODY))
     if (data := complete_body()) is None:
-        raise _Malformed("The body is shorter than its Content-Length.",
-                         "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.")
+        raise _Malformed(
+            "The body is shorter than its Content-Length.",
+            "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.",
+        )
     try:
         body = read_json(data or b"{}")
     except ValueError:
@@ -133,11 +158,14 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     rest_input.normalise(body, lambda: {port["name"] for port in call("ports")["ports"]})
     for name, value in body.items():
         if name not in known:
-            raise _Malformed(Sentence("There is no argument %(name)s.", name=f"{name!r:.60}"),
-                             Sentence("Known: %(known)s.", known=", ".join(known) or "none"))
+            raise _Malformed(
+                Sentence("There is no argument %(name)s.", name=f"{name!r:.60}"),
+                Sentence("Known: %(known)s.", known=", ".join(known) or "none"),
+            )
         if type(value) is not known[name].kind:
-            raise _Malformed(Sentence("The argument %(name)s must be a %(kind)s.",
-                                      name=repr(name), kind=known[name].kind.__name__))
+            raise _Malformed(
+                Sentence("The argument %(name)s must be a %(kind)s.", name=repr(name), kind=known[name].kind.__name__)
+            )
     if "ends" in body:
         rest_input.refuse_unknown_keys(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:

@@ -37,10 +37,25 @@ def create_blueprint() -> Blueprint:
     blueprint.after_request(_add_security_headers)
     blueprint.context_processor(_template_names)
     for module in (
-        views, peer_web, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web,
-        firewall_web, pppoe_web, notify_web, rehearsal_web, renewal_web, api, replication_web, openapi, monitoring,
+        views,
+        peer_web,
+        settings_web,
+        history_web,
+        quarantine_web,
+        files_web,
+        networks_web,
+        interfaces_web,
+        firewall_web,
+        pppoe_web,
+        notify_web,
+        rehearsal_web,
+        renewal_web,
+        api,
+        replication_web,
+        openapi,
+        monitoring,
         relay,
-    ):  # fmt: skip
+    ):
         module.register(blueprint)
     return blueprint
 

@@ -27,8 +27,11 @@ def diagram(status: dict[str, Any]) -> dict[str, Any]:
         "here": _box(here, here["maintenance_left_s"] is not None) | {"side": own_side},
         "peer": peer and _box(peer, peer["maintenance"]) | {"side": other_side},
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
-        "cables": [{"name": words.link_name(kind), "state": _together(of_kind)} for kind in ("sync", "backup")
-                   if (of_kind := [path for path in paths if path["kind"] == kind])],
+        "cables": [
+            {"name": words.link_name(kind), "state": _together(of_kind)}
+            for kind in ("sync", "backup")
+            if (of_kind := [path for path in paths if path["kind"] == kind])
+        ],
         "network": _network(status),
         "signs": SIGNS,
     }
@@ -53,7 +56,9 @@ def _network(status: dict[str, Any]) -> dict[str, str]:
     elif peer is not None and (peer_cut or peer["role"] == "unknown"):
         state = _seen(virtual_ips)
     return {
-        "state": state, "own_state": "down" if own_cut else state, "peer_state": "down" if peer_cut else state,
+        "state": state,
+        "own_state": "down" if own_cut else state,
+        "peer_state": "down" if peer_cut else state,
         "ports": ", ".join(sorted({vip["port"] for vip in virtual_ips})),
     }
 
@@ -68,8 +73,11 @@ def _held(status: dict[str, Any]) -> list[str]:
 
 def _held_by_peer(status: dict[str, Any]) -> list[str]:
     claims = status["peer"] is not None and status["peer"]["role"] == "active"
-    return [words.bare(vip["address"]) for vip in status["virtual_ips"]
-            if claims or (not vip["held"] and vip["reading"] == "answered")]  # fmt: skip
+    return [
+        words.bare(vip["address"])
+        for vip in status["virtual_ips"]
+        if claims or (not vip["held"] and vip["reading"] == "answered")
+    ]
 
 
 def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
@@ -86,7 +94,11 @@ def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
         condition, text = "up", _("healthy")
     return {
         "name": name if len(name) <= _NAME_MAX else name[: _NAME_MAX - 1] + "…",
-        "full_name": name, "role": role, "role_text": words.role(role), "condition": condition, "condition_text": text,
+        "full_name": name,
+        "role": role,
+        "role_text": words.role(role),
+        "condition": condition,
+        "condition_text": text,
     }
 
 

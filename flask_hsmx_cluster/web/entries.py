@@ -78,8 +78,9 @@ class EntryPage(ABC):
 
     def index(self, sent: EntryForm | None = None, code: int = 200, **context: Any) -> Answer:
         """Show the list and a form for each kind. The form that was ``sent`` is open and keeps its input."""
-        forms = {kind: sent if sent and sent.kind == kind else make(**self.initial())
-                 for kind, make in self.forms.items()}  # fmt: skip
+        forms = {
+            kind: sent if sent and sent.kind == kind else make(**self.initial()) for kind, make in self.forms.items()
+        }
         return self._render(self.endpoint, **self.list_context(forms, sent) | context), code
 
     def add(self, kind: str = "") -> Answer:
@@ -176,5 +177,4 @@ class EntryPage(ABC):
 
 
 def _outdated() -> Finding:
-    return Finding(
-        "overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))
+    return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

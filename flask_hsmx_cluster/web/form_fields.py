@@ -106,8 +106,10 @@ class _Select:
     def __call__(self, field: ChoiceField, **attributes: Any) -> Markup:
         kept = [] if not field.data or field.data in dict(field.choices) else [(field.data, field.data)]
         options = Markup().join(
-            Markup("<option {}>{}</option>").format(_attributes(value=value, selected=value == field.data),
-                                                    _(label) if isinstance(label, Sentence) else label)
+            Markup("<option {}>{}</option>").format(
+                _attributes(value=value, selected=value == field.data),
+                _(label) if isinstance(label, Sentence) else label,
+            )
             for value, label in (*field.choices, *kept)
         )
         own = _attributes(**{"id": field.id, "name": field.name, **attributes})

@@ -179,10 +179,18 @@ class SettingsForm(RevisionForm):
     lease_s = number(settings.LEASE_S, "s")
     boot_hold_s = number(settings.BOOT_HOLD_S, "s")
     announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
-    stale_wait = ChoiceField(default=str(settings.STALE_WAIT_S[1]), validators=[parsed_by(check_stale_wait)], choices=[
-        ("0", Sentence("none: serve at once")), ("60", "1 min"), ("300", "5 min"), ("900", "15 min"), ("3600", "1 h"),
-        ("never", Sentence("until an operator takes over")),
-    ])
+    stale_wait = ChoiceField(
+        default=str(settings.STALE_WAIT_S[1]),
+        validators=[parsed_by(check_stale_wait)],
+        choices=[
+            ("0", Sentence("none: serve at once")),
+            ("60", "1 min"),
+            ("300", "5 min"),
+            ("900", "15 min"),
+            ("3600", "1 h"),
+            ("never", Sentence("until an operator takes over")),
+        ],
+    )
     preferred = ChoiceField(choices=[("", Sentence("none"))])
     preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
     references = TextAreaField(validators=[parsed_by(fields.references)])
@@ -227,11 +235,9 @@ class SettingsForm(RevisionForm):
     def validate(self, extra_validators: Any = None) -> bool:
         valid = [bool(super().validate(extra_validators))]
         valid.append(self._require(self.vip0.form, _("Enter the virtual IP.")))
-        valid.append(self._require(
-            self.sync.mine.form, _("Enter this gateway's address on the sync link.")))
+        valid.append(self._require(self.sync.mine.form, _("Enter this gateway's address on the sync link.")))
         if self.peer_id:
-            valid.append(self._require(
-                self.sync.other.form, _("Enter the other gateway's address on the sync link.")))
+            valid.append(self._require(self.sync.other.form, _("Enter the other gateway's address on the sync link.")))
             valid += [self._paired(link) for link in (self.backup, self.service)]
         return all(valid)
 
@@ -315,8 +321,9 @@ class SettingsForm(RevisionForm):
 class JoinForm(ClusterForm):
     """Join the cluster of another gateway."""
 
-    address = StringField(filters=[clean],
-                          validators=[required(Sentence("Enter the other gateway's address.")), parsed_by(fields.peer)])
+    address = StringField(
+        filters=[clean], validators=[required(Sentence("Enter the other gateway's address.")), parsed_by(fields.peer)]
+    )
     code = StringField(filters=[clean], validators=[required(Sentence("Enter the pairing code."))])
     sync = FormField(EndForm)
     backup = FormField(EndForm)
@@ -329,8 +336,7 @@ class JoinForm(ClusterForm):
 
     def validate(self, extra_validators: Any = None) -> bool:
         valid = bool(super().validate(extra_validators))
-        needed = self._require(
-            self.sync.form, _("Enter this gateway's address on the sync link."))
+        needed = self._require(self.sync.form, _("Enter this gateway's address on the sync link."))
         return valid and needed
 
     def ends(self) -> dict[str, dict[str, Any]]:
@@ -356,9 +362,15 @@ class MaintenanceForm(BaseForm):
     """Switch maintenance on for a while, or off."""
 
     on = HiddenField(default="1")
-    duration_s = ChoiceField(default="3600", choices=[
-        ("900", "15 min"), ("3600", "1 h"), ("14400", "4 h"), ("43200", "12 h"),
-    ])
+    duration_s = ChoiceField(
+        default="3600",
+        choices=[
+            ("900", "15 min"),
+            ("3600", "1 h"),
+            ("14400", "4 h"),
+            ("43200", "12 h"),
+        ],
+    )
 
     def validate_duration_s(self, field: Field) -> None:
         if field.data not in dict(field.choices):
@@ -374,8 +386,10 @@ class ReplaceForm(BaseForm):
 class TakeOverForm(BaseForm):
     """Take over although the other gateway may still serve."""
 
-    by = StringField(filters=[clean], validators=[
-        required(Sentence("Enter your name. It is recorded in the event log.")), Length(max=64)])
+    by = StringField(
+        filters=[clean],
+        validators=[required(Sentence("Enter your name. It is recorded in the event log.")), Length(max=64)],
+    )
     sure = BooleanField(validators=[required(Sentence("Tick this to accept the risk."))])
 
 

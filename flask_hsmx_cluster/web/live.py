@@ -21,8 +21,10 @@ def version(status: dict[str, Any]) -> str:
 
 def _news(value: Any) -> Any:
     if isinstance(value, dict):
-        return [(key, item is None if key.endswith(_MEASURED) or key in _COUNTED else _news(item))
-                for key, item in value.items()]  # fmt: skip
+        return [
+            (key, item is None if key.endswith(_MEASURED) or key in _COUNTED else _news(item))
+            for key, item in value.items()
+        ]
     if isinstance(value, list):
         return [_news(item) for item in value]
     return None if isinstance(value, float) else value

@@ -47,107 +47,193 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
     node, peer = status["node"], status["peer"]
     about = {key: node[key] for key in ("name", "firmware", "version")}
     yield "info", "gauge", "This gateway.", [(about, 1)]
-    yield "role", "gauge", "1 for the role that this gateway has.", [
-        ({"role": role}, int(node["role"] == role)) for role in _ROLES
-    ]
+    yield (
+        "role",
+        "gauge",
+        "1 for the role that this gateway has.",
+        [({"role": role}, int(node["role"] == role)) for role in _ROLES],
+    )
     yield "role_seconds", "gauge", "Time in the current role, s.", [({}, float(node["since_s"]))]
-    yield "takeovers_total", "counter", "Take-overs in this cluster so far, by either gateway (the term).", [
-        ({}, node["term"])
-    ]
+    yield (
+        "takeovers_total",
+        "counter",
+        "Take-overs in this cluster so far, by either gateway (the term).",
+        [({}, node["term"])],
+    )
     yield "ready", "gauge", "Whether a failover would work now.", [({}, int(status["readiness"]["ready"]))]
-    yield "maintenance", "gauge", "Whether this gateway is in maintenance.", [
-        ({}, int(node["maintenance_left_s"] is not None))
-    ]
-    yield "peer_heard_seconds", "gauge", "Time since the last heartbeat of the other gateway, s.", [
-        ({}, _seconds(peer and peer["heard_ms"]))
-    ]
-    yield "alarms", "gauge", "Alarms at present, by severity.", [
-        ({"severity": severity}, sum(alarm["severity"] == severity for alarm in status["alarms"]))
-        for severity in ("warning", "critical")
-    ]
-    yield "alarm", "gauge", "Each alarm at present.", [
-        ({"key": alarm["key"], "severity": alarm["severity"]}, 1) for alarm in status["alarms"]
-    ]
+    yield (
+        "maintenance",
+        "gauge",
+        "Whether this gateway is in maintenance.",
+        [({}, int(node["maintenance_left_s"] is not None))],
+    )
+    yield (
+        "peer_heard_seconds",
+        "gauge",
+        "Time since the last heartbeat of the other gateway, s.",
+        [({}, _seconds(peer and peer["heard_ms"]))],
+    )
+    yield (
+        "alarms",
+        "gauge",
+        "Alarms at present, by severity.",
+        [
+            ({"severity": severity}, sum(alarm["severity"] == severity for alarm in status["alarms"]))
+            for severity in ("warning", "critical")
+        ],
+    )
+    yield (
+        "alarm",
+        "gauge",
+        "Each alarm at present.",
+        [({"key": alarm["key"], "severity": alarm["severity"]}, 1) for alarm in status["alarms"]],
+    )
     yield from _paths(status["paths"])
-    yield "virtual_ip_held", "gauge", "Whether this gateway holds a virtual IP.", [
-        ({"address": vip["address"], "port": vip["port"]}, int(vip["held"])) for vip in status["virtual_ips"]
-    ]
+    yield (
+        "virtual_ip_held",
+        "gauge",
+        "Whether this gateway holds a virtual IP.",
+        [({"address": vip["address"], "port": vip["port"]}, int(vip["held"])) for vip in status["virtual_ips"]],
+    )
     yield from _data(status["data"] or {})
     yield from _jobs(status["jobs"])
-    yield "events_total", "counter", "Counters of the heartbeat, such as messages and refusals.", [
-        ({"what": what}, count) for what, count in sorted(status["counters"].items())
-    ]
-    yield "certificate_expires_timestamp_seconds", "gauge", "When a gateway's certificate ends, s since 1970.", [
-        ({"gateway": gateway["name"]}, gateway["certificate"]["not_after"])
-        for gateway in (status.get("renewal") or {"gateways": ()})["gateways"] if gateway.get("certificate")
-    ]
+    yield (
+        "events_total",
+        "counter",
+        "Counters of the heartbeat, such as messages and refusals.",
+        [({"what": what}, count) for what, count in sorted(status["counters"].items())],
+    )
+    yield (
+        "certificate_expires_timestamp_seconds",
+        "gauge",
+        "When a gateway's certificate ends, s since 1970.",
+        [
+            ({"gateway": gateway["name"]}, gateway["certificate"]["not_after"])
+            for gateway in (status.get("renewal") or {"gateways": ()})["gateways"]
+            if gateway.get("certificate")
+        ],
+    )
     arbiter = status.get("arbiter")
-    yield "arbiter_answers", "gauge", "Whether the arbiter answers this gateway.", [
-        ({}, int(arbiter["answers"]) if arbiter else None)
-    ]
-    yield "arbiter_granted", "gauge", "Whether this gateway serves on the arbiter's grant alone.", [
-        ({}, int(arbiter["word"] == "granted") if arbiter else None)
-    ]
-    yield "notifications_waiting", "gauge", "Notifications that wait to be sent.", [
-        ({"target": target["name"]}, target["waiting"]) for target in status.get("notify") or []
-    ]
-    yield "notifications_failing", "gauge", "Attempts in a row that have failed.", [
-        ({"target": target["name"]}, target["failures"]) for target in status.get("notify") or []
-    ]
+    yield (
+        "arbiter_answers",
+        "gauge",
+        "Whether the arbiter answers this gateway.",
+        [({}, int(arbiter["answers"]) if arbiter else None)],
+    )
+    yield (
+        "arbiter_granted",
+        "gauge",
+        "Whether this gateway serves on the arbiter's grant alone.",
+        [({}, int(arbiter["word"] == "granted") if arbiter else None)],
+    )
+    yield (
+        "notifications_waiting",
+        "gauge",
+        "Notifications that wait to be sent.",
+        [({"target": target["name"]}, target["waiting"]) for target in status.get("notify") or []],
+    )
+    yield (
+        "notifications_failing",
+        "gauge",
+        "Attempts in a row that have failed.",
+        [({"target": target["name"]}, target["failures"]) for target in status.get("notify") or []],
+    )
 
 
 def _paths(paths: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[Sample]]]:
     named = [({"path": path["name"]}, path) for path in paths]
-    yield "path_up", "gauge", "Whether heartbeats come over a path.", [
-        (label, int(path["state"] == "up")) for label, path in named
-    ]
-    yield "path_heard_seconds", "gauge", "Time since the last heartbeat over a path, s.", [
-        (label, _seconds(path["heard_ms"])) for label, path in named
-    ]
-    yield "path_rtt_seconds", "gauge", "Round trip over a path, s.", [
-        (label, _seconds(path["rtt_ms"])) for label, path in named
-    ]
-    yield "path_loss_ratio", "gauge", "Heartbeats lost over a path, 0 to 1.", [
-        (label, float(path["loss_percent"]) / 100) for label, path in named
-    ]
+    yield (
+        "path_up",
+        "gauge",
+        "Whether heartbeats come over a path.",
+        [(label, int(path["state"] == "up")) for label, path in named],
+    )
+    yield (
+        "path_heard_seconds",
+        "gauge",
+        "Time since the last heartbeat over a path, s.",
+        [(label, _seconds(path["heard_ms"])) for label, path in named],
+    )
+    yield (
+        "path_rtt_seconds",
+        "gauge",
+        "Round trip over a path, s.",
+        [(label, _seconds(path["rtt_ms"])) for label, path in named],
+    )
+    yield (
+        "path_loss_ratio",
+        "gauge",
+        "Heartbeats lost over a path, 0 to 1.",
+        [(label, float(path["loss_percent"]) / 100) for label, path in named],
+    )
 
 
 def _data(data: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]]]:
     follower = data.get("follower") or {}
     if data:
-        yield "data_synchronous", "gauge", "Whether writes are confirmed by both gateways.", [
-            ({}, int(bool(data.get("synchronous"))))
-        ]
-        yield "data_degraded_seconds", "gauge", "How long writes have been confirmed by this gateway only, s.", [
-            ({}, data.get("degraded_since_s"))
-        ]
-    yield "replication_lag_bytes", "gauge", "WAL that the other gateway has not applied yet, bytes.", [
-        ({}, follower.get("lag_bytes"))
-    ]
-    yield "replication_kept_bytes", "gauge", "WAL that is kept for the other gateway, bytes.", [
-        ({}, follower.get("kept_bytes"))
-    ]
-    yield "replication_brake_seconds", "gauge", "Delay of each write while the other gateway catches up, s.", [
-        ({}, _seconds(follower.get("brake_ms")))
-    ]
-    yield "replication_streaming", "gauge", "Whether the other gateway replicates.", [
-        ({}, int(bool(follower["streaming"])) if "streaming" in follower else None)
-    ]
-    yield "quarantine_waiting", "gauge", "Changes that wait in quarantine.", [
-        ({"gateway": gateway["name"]}, gateway["waiting"]) for gateway in data.get("quarantine") or []
-    ]
+        yield (
+            "data_synchronous",
+            "gauge",
+            "Whether writes are confirmed by both gateways.",
+            [({}, int(bool(data.get("synchronous"))))],
+        )
+        yield (
+            "data_degraded_seconds",
+            "gauge",
+            "How long writes have been confirmed by this gateway only, s.",
+            [({}, data.get("degraded_since_s"))],
+        )
+    yield (
+        "replication_lag_bytes",
+        "gauge",
+        "WAL that the other gateway has not applied yet, bytes.",
+        [({}, follower.get("lag_bytes"))],
+    )
+    yield (
+        "replication_kept_bytes",
+        "gauge",
+        "WAL that is kept for the other gateway, bytes.",
+        [({}, follower.get("kept_bytes"))],
+    )
+    yield (
+        "replication_brake_seconds",
+        "gauge",
+        "Delay of each write while the other gateway catches up, s.",
+        [({}, _seconds(follower.get("brake_ms")))],
+    )
+    yield (
+        "replication_streaming",
+        "gauge",
+        "Whether the other gateway replicates.",
+        [({}, int(bool(follower["streaming"])) if "streaming" in follower else None)],
+    )
+    yield (
+        "quarantine_waiting",
+        "gauge",
+        "Changes that wait in quarantine.",
+        [({"gateway": gateway["name"]}, gateway["waiting"]) for gateway in data.get("quarantine") or []],
+    )
 
 
 def _jobs(jobs: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[Sample]]]:
-    yield "job_last_run_seconds", "gauge", "Time since a job of the agent last started, s.", [
-        ({"job": job["name"]}, job["last_run_s"]) for job in jobs
-    ]
-    yield "job_took_seconds", "gauge", "How long its last run took, s.", [
-        ({"job": job["name"]}, _seconds(job["took_ms"])) for job in jobs
-    ]
-    yield "job_failed", "gauge", "Whether its last run has failed.", [
-        ({"job": job["name"]}, int(str(job["result"]).startswith("failed"))) for job in jobs
-    ]
+    yield (
+        "job_last_run_seconds",
+        "gauge",
+        "Time since a job of the agent last started, s.",
+        [({"job": job["name"]}, job["last_run_s"]) for job in jobs],
+    )
+    yield (
+        "job_took_seconds",
+        "gauge",
+        "How long its last run took, s.",
+        [({"job": job["name"]}, _seconds(job["took_ms"])) for job in jobs],
+    )
+    yield (
+        "job_failed",
+        "gauge",
+        "Whether its last run has failed.",
+        [({"job": job["name"]}, int(str(job["result"]).startswith("failed"))) for job in jobs],
+    )
 
 
 def _number(value: float) -> str:

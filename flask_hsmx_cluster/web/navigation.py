@@ -24,9 +24,10 @@ _PLACES: dict[str, tuple[str, dict[str, Any]]] = {
     **{name: ("index", {"_anchor": "hsmx-paths"}) for name in ("links", "reconnect")},
     **{name: ("index", {"_anchor": f"hsmx-{name}"}) for name in ("data", "services")},
     **{name: (f"{name}_page", {}) for name in ("create", "failover", "replace", "leave", "conflict")},
-    "settings": ("index", {"tab": "settings"}), "certificates": ("renewal", {}),
+    "settings": ("index", {"tab": "settings"}),
+    "certificates": ("renewal", {}),
     "end_maintenance": ("maintenance_page", {}),
-}  # fmt: skip
+}
 
 
 def place(topic: str, status: dict[str, Any]) -> str:
@@ -63,24 +64,29 @@ def _sections(status: dict[str, Any]) -> dict[str, dict[str, str]]:
     sections: dict[str, list[tuple[str, str, object]]] = {
         _("Status"): [(_("Status"), "index", True)],
         _("Settings"): [
-            (_("IP aliases and networks"), "networks", True), (_("PPPoE connections"), "pppoe", True),
-            (_("Notifications"), "notifications", True), (_("Firewall rules"), "firewall", True),
+            (_("IP aliases and networks"), "networks", True),
+            (_("PPPoE connections"), "pppoe", True),
+            (_("Notifications"), "notifications", True),
+            (_("Firewall rules"), "firewall", True),
             (_("Revisions"), "revisions", True),
         ],
         _("History"): [(_("History"), "history", True), (_("Events"), "events", True)],
         _("Rehearsal"): [(_("Rehearsal"), "rehearsal", True)],
         _("Data"): [
-            (_("Quarantine"), "quarantine", database), (_("Compare the data"), "verify_page", database),
-            (_("Archived data"), "aside", database), (_("Files"), "files", files),
+            (_("Quarantine"), "quarantine", database),
+            (_("Compare the data"), "verify_page", database),
+            (_("Archived data"), "aside", database),
+            (_("Files"), "files", files),
             (_("What is shared"), "coverage", True),
         ],
         _("Certificates and upgrades"): [(_("Certificates and upgrades"), "renewal", True)],
     }
     found = {
-        section: {title: url_for(f".{name}") for title, name, offered in pages
-                  if offered or _is_below(url_for(f".{name}"))}
+        section: {
+            title: url_for(f".{name}") for title, name, offered in pages if offered or _is_below(url_for(f".{name}"))
+        }
         for section, pages in sections.items()
-    }  # fmt: skip
+    }
     found[_("Settings")] = {_("General"): url_for(".index", tab="settings"), **found[_("Settings")]}
     return found
 

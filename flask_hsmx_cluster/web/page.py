@@ -63,14 +63,21 @@ def demand(form: Any) -> None:
 def status_context(status: dict[str, Any]) -> dict[str, Any]:
     """Return the template context of the parts that show the status."""
     return {
-        "status": status, "drawing": diagram(status), "drawing_text": describe(status),
-        "data": data_words.describe(status), "services": services_words.describe(status),
-        "preference": words.preference_status(status), "files": files_words.describe(status),
+        "status": status,
+        "drawing": diagram(status),
+        "drawing_text": describe(status),
+        "data": data_words.describe(status),
+        "services": services_words.describe(status),
+        "preference": words.preference_status(status),
+        "files": files_words.describe(status),
         "renewal": renewal_words.summary(status["renewal"]),
         "arbiter": arbiter_words.describe(status),
-        "active": words.active(status), "next_step": alarms.next_step(status), "place": place,
+        "active": words.active(status),
+        "next_step": alarms.next_step(status),
+        "place": place,
         "alarms": [{**alarm, "topic": alarms.topic(alarm["key"])} for alarm in alarms.by_severity(status["alarms"])],
-        "ticking": live.ticking, "may": state().allows("administer"),
+        "ticking": live.ticking,
+        "may": state().allows("administer"),
         "may_take_over": (possible := words.may_take_over(status)),
         "take_over_plan": words.take_over_plan(status) if possible else [],
     }
@@ -85,8 +92,10 @@ def page(template: str, /, **context: Any) -> str:
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
     context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _moved()
     context |= {
-        "hsmx_navigation": navigation(context["status"]), "settings_tab": is_settings_tab(), "ticking": live.ticking,
-    }  # fmt: skip
+        "hsmx_navigation": navigation(context["status"]),
+        "settings_tab": is_settings_tab(),
+        "ticking": live.ticking,
+    }
     return render_template(f"hsmx_cluster/{template}.html", **context)
 
 
@@ -102,8 +111,16 @@ def _moved() -> list[tuple[str, str]]:
         return []
     if serving["id"] != former:
         return [("ok", _("%(name)s is active now.", name=serving["name"]))]
-    return [("warn", _("%(name)s is still active: no failover has happened. Try again from this gateway's own "
-                       "address to see why.", name=serving["name"]))]
+    return [
+        (
+            "warn",
+            _(
+                "%(name)s is still active: no failover has happened. Try again from this gateway's own "
+                "address to see why.",
+                name=serving["name"],
+            ),
+        )
+    ]
 
 
 def show_message(text: str, severity: Severity = "ok") -> None:
@@ -121,8 +138,14 @@ def say_saved(answer: dict[str, Any], paired: bool) -> None:
     elif answer["delivered"]:
         show_message(_("Saved as revision %(n)s and in force on both gateways.", n=answer["revision"]))
     else:
-        show_message(_("Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
-                       "automatically when it is back.", n=answer["revision"]), "warn")
+        show_message(
+            _(
+                "Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
+                "automatically when it is back.",
+                n=answer["revision"],
+            ),
+            "warn",
+        )
     if answer["unprobed"]:
         show_message(words.unprobed(answer["unprobed"]), "warn")
 
@@ -136,7 +159,8 @@ def ports() -> list[dict[str, Any]]:
 def _action_forms() -> dict[str, Any]:
     """Return the small forms behind the buttons."""
     return {
-        "plain": forms.ActionForm(formdata=None), "maintenance": forms.MaintenanceForm(formdata=None),
+        "plain": forms.ActionForm(formdata=None),
+        "maintenance": forms.MaintenanceForm(formdata=None),
         "leave": forms.LeaveForm(formdata=None),
     }
 

@@ -31,15 +31,27 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
     for address in reached_addresses():
         for name, interface in own:
             if interface is not None and interface.ip == address:
-                return Proposal(name, _("Proposed because you reached this page at %(address)s, which is on %(port)s.",
-                                        address=address, port=name))
+                return Proposal(
+                    name,
+                    _(
+                        "Proposed because you reached this page at %(address)s, which is on %(port)s.",
+                        address=address,
+                        port=name,
+                    ),
+                )
     browser = _address(request.remote_addr or "")
     if browser is None or browser.is_loopback:
         return None
     for name, interface in own:
         if interface is not None and browser in interface.network:
-            return Proposal(name, _("Proposed because your computer, %(address)s, is in the network of %(port)s.",
-                                    address=browser, port=name))
+            return Proposal(
+                name,
+                _(
+                    "Proposed because your computer, %(address)s, is in the network of %(port)s.",
+                    address=browser,
+                    port=name,
+                ),
+            )
     return None
 
 

@@ -156,11 +156,13 @@ def _not_active_error() -> NotActive:
     if status["node"]["role"] == "active":
         return NotActive(
             _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
-            _("Wait a few seconds, then try again."))
+            _("Wait a few seconds, then try again."),
+        )
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
         _("Open the active gateway and try again there."),
-        [_url(vip["address"]) for vip in status["virtual_ips"]])
+        [_url(vip["address"]) for vip in status["virtual_ips"]],
+    )
 
 
 def _url(address: str) -> str:

@@ -20,8 +20,21 @@ from .page import Answer, call, demand, http_status, json_error, page, show_mess
 
 #: Parts of the status that an open page keeps current, each a template in ``parts/``.
 PARTS = (
-    "headline", "alarms", "diagram", "readiness", "virtual_ips", "paths", "data", "files", "services", "actions",
-    "notices", "inside", "plan_failover", "plan_maintenance", "plan_leave",
+    "headline",
+    "alarms",
+    "diagram",
+    "readiness",
+    "virtual_ips",
+    "paths",
+    "data",
+    "files",
+    "services",
+    "actions",
+    "notices",
+    "inside",
+    "plan_failover",
+    "plan_maintenance",
+    "plan_leave",
 )
 #: The parts with measurements, which a page fetches now and then although there is no news.
 FIGURES = ("paths", "data", "files", "services")
@@ -75,8 +88,9 @@ def status_json() -> Answer:
         if request.args.get("seen") == "absent":
             return "", 204
         parts = dict.fromkeys(PARTS, "")
-        parts["headline"] = render_template("hsmx_cluster/parts/absent.html", error=error,
-                                            may=state().allows("administer"))  # fmt: skip
+        parts["headline"] = render_template(
+            "hsmx_cluster/parts/absent.html", error=error, may=state().allows("administer")
+        )
         response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
         response.status_code = 503
         return response
@@ -98,8 +112,13 @@ def _news(seen: str, figures: str | None) -> Answer:
         return "", 204
     names = PARTS if seen != latest else (*FIGURES, "inside") if figures == "all" else FIGURES
     serving = words.active(status)
-    response = jsonify(version=latest, node=status["node"]["id"], active=serving and serving["id"],
-                       paired=status["peer"] is not None, **_parts(status, names))
+    response = jsonify(
+        version=latest,
+        node=status["node"]["id"],
+        active=serving and serving["id"],
+        paired=status["peer"] is not None,
+        **_parts(status, names),
+    )
     if request.accept_encodings["gzip"]:  # the parts hold no secret that their length could give away
         response.set_data(gzip.compress(response.get_data(), 6))
         response.content_encoding = "gzip"
@@ -110,8 +129,10 @@ def _parts(status: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
     context = status_context(status)
-    return {"page": "formed",
-            "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names}}
+    return {
+        "page": "formed",
+        "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names},
+    }
 
 
 # ---- actions: each says what it will do before it does it ----

@@ -149,8 +149,11 @@ def _show_error(error: HTTPException) -> ResponseReturnValue:
 
 def _protect(response: Any) -> Any:
     headers = response.headers
-    headers.setdefault("Content-Security-Policy", "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; "
-                                                  "form-action 'self'; base-uri 'none'; object-src 'none'")
+    headers.setdefault(
+        "Content-Security-Policy",
+        "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; "
+        "form-action 'self'; base-uri 'none'; object-src 'none'",
+    )
     headers.setdefault("X-Content-Type-Options", "nosniff")
     headers.setdefault("Referrer-Policy", "same-origin")
     return response

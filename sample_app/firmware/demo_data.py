@@ -33,15 +33,77 @@ from .models import (
 HOTEL = "Hotel Seeblick"
 
 _FAMILY = (
-    "Aebi", "Almeida", "Andersson", "Baumann", "Bianchi", "Brunner", "Chen", "Costa", "Dubois", "Eriksen",
-    "Fischer", "Garcia", "Haas", "Hansen", "Huber", "Ito", "Jansen", "Keller", "Kim", "Kovacs", "Laurent",
-    "Lehmann", "Martin", "Meier", "Moretti", "Nowak", "Okafor", "Petrov", "Ricci", "Rossi", "Schmid", "Silva",
-    "Suter", "Tanaka", "Vogel", "Weber", "Wyss", "Yilmaz", "Zimmermann",
+    "Aebi",
+    "Almeida",
+    "Andersson",
+    "Baumann",
+    "Bianchi",
+    "Brunner",
+    "Chen",
+    "Costa",
+    "Dubois",
+    "Eriksen",
+    "Fischer",
+    "Garcia",
+    "Haas",
+    "Hansen",
+    "Huber",
+    "Ito",
+    "Jansen",
+    "Keller",
+    "Kim",
+    "Kovacs",
+    "Laurent",
+    "Lehmann",
+    "Martin",
+    "Meier",
+    "Moretti",
+    "Nowak",
+    "Okafor",
+    "Petrov",
+    "Ricci",
+    "Rossi",
+    "Schmid",
+    "Silva",
+    "Suter",
+    "Tanaka",
+    "Vogel",
+    "Weber",
+    "Wyss",
+    "Yilmaz",
+    "Zimmermann",
 )
 _FIRST = (
-    "Amelie", "Anna", "Carlos", "David", "Elena", "Emma", "Erik", "Fatima", "Hugo", "Ines", "Jan", "Julia",
-    "Kenji", "Lara", "Leon", "Lina", "Luca", "Marco", "Maria", "Mateo", "Mia", "Nina", "Noah", "Olga", "Paul",
-    "Sofia", "Tom", "Vera", "Yuki", "Zoe",
+    "Amelie",
+    "Anna",
+    "Carlos",
+    "David",
+    "Elena",
+    "Emma",
+    "Erik",
+    "Fatima",
+    "Hugo",
+    "Ines",
+    "Jan",
+    "Julia",
+    "Kenji",
+    "Lara",
+    "Leon",
+    "Lina",
+    "Luca",
+    "Marco",
+    "Maria",
+    "Mateo",
+    "Mia",
+    "Nina",
+    "Noah",
+    "Olga",
+    "Paul",
+    "Sofia",
+    "Tom",
+    "Vera",
+    "Yuki",
+    "Zoe",
 )
 _DEVICES = ("iPhone", "iPhone", "Android phone", "Android phone", "MacBook", "Windows laptop", "iPad", "Smart TV")
 _PLANS = ("Free 10 Mbit/s", "Free 10 Mbit/s", "Premium", "Voucher", "Conference")
@@ -124,12 +186,22 @@ def _vouchers(dice: random.Random, day: datetime) -> Iterator[Voucher]:
 
 def _portal() -> Iterator[PortalText]:
     texts = {
-        "en": ("Welcome to Hotel Seeblick", "The internet is part of your stay. Choose how you want to connect, and "
-               "enjoy the lake.", "Go online"),
-        "de": ("Willkommen im Hotel Seeblick", "Das Internet gehört zu Ihrem Aufenthalt. Wählen Sie, wie Sie sich "
-               "verbinden möchten, und geniessen Sie den See.", "Verbinden"),
-        "fr": ("Bienvenue à l'Hôtel Seeblick", "Internet fait partie de votre séjour. Choisissez votre connexion et "
-               "profitez du lac.", "Se connecter"),
+        "en": (
+            "Welcome to Hotel Seeblick",
+            "The internet is part of your stay. Choose how you want to connect, and enjoy the lake.",
+            "Go online",
+        ),
+        "de": (
+            "Willkommen im Hotel Seeblick",
+            "Das Internet gehört zu Ihrem Aufenthalt. Wählen Sie, wie Sie sich "
+            "verbinden möchten, und geniessen Sie den See.",
+            "Verbinden",
+        ),
+        "fr": (
+            "Bienvenue à l'Hôtel Seeblick",
+            "Internet fait partie de votre séjour. Choisissez votre connexion et profitez du lac.",
+            "Se connecter",
+        ),
     }
     for number, (language, (title, welcome, button)) in enumerate(texts.items(), 1):
         yield PortalText(id=number, language=language, title=title, welcome=welcome, button=button)
@@ -141,15 +213,22 @@ def _rooms(dice: random.Random, day: datetime) -> Iterator[Base]:
         yield Room(building="Main", number=number, extension=f"7{number}", occupied=dice.random() < 0.8)
     for _ in range(18):
         yield Charge(
-            id=uuid.UUID(int=dice.getrandbits(128), version=4), building="Main", number=dice.choice(numbers),
-            text="Premium, 1 day", cents=990, posted_at=day + timedelta(minutes=dice.randrange(-2880, 0)),
+            id=uuid.UUID(int=dice.getrandbits(128), version=4),
+            building="Main",
+            number=dice.choice(numbers),
+            text="Premium, 1 day",
+            cents=990,
+            posted_at=day + timedelta(minutes=dice.randrange(-2880, 0)),
         )
 
 
 def _accounts(dice: random.Random, day: datetime) -> Iterator[Base]:
     for number, login in enumerate(("reception", "housekeeping", "conference", "spa", "long.stay.412"), 1):
         yield Account(
-            id=number, login=login, mail=None if "." in login else f"{login}@seeblick.example", plan="Premium",
+            id=number,
+            login=login,
+            mail=None if "." in login else f"{login}@seeblick.example",
+            plan="Premium",
             valid_until=day + timedelta(days=30 * number),
         )
         for name in ("Tablet", "Telephone")[: 1 + number % 2]:
@@ -159,8 +238,12 @@ def _accounts(dice: random.Random, day: datetime) -> Iterator[Base]:
 def _accounting(dice: random.Random, day: datetime) -> Iterator[Accounting]:
     for number in range(1, 41):
         yield Accounting(
-            id=number, session=f"{dice.getrandbits(64):016x}", interim=0, mac=_mac(dice, "de:ad:0c"),
-            received_bytes=int(dice.lognormvariate(19, 1.3)), sent_bytes=int(dice.lognormvariate(17, 1.1)),
+            id=number,
+            session=f"{dice.getrandbits(64):016x}",
+            interim=0,
+            mac=_mac(dice, "de:ad:0c"),
+            received_bytes=int(dice.lognormvariate(19, 1.3)),
+            sent_bytes=int(dice.lognormvariate(17, 1.1)),
             at=day + timedelta(minutes=15 * (number - 41)),
         )
 
@@ -183,8 +266,12 @@ def _own(gateway: str, day: datetime) -> Iterator[Base]:
     digest = hashlib.sha256(gateway.encode()).hexdigest().upper()
     yield Language(id=1, interface="en", date_format="31.12.2026", time_zone="Europe/Zurich")
     yield Licence(
-        id=1, serial=f"FY-{digest[:4]}-{digest[4:8]}", holder=HOTEL, rooms=96, valid_until=day + timedelta(days=412),
-        key="-".join(digest[start:start + 5] for start in range(8, 33, 5)),
+        id=1,
+        serial=f"FY-{digest[:4]}-{digest[4:8]}",
+        holder=HOTEL,
+        rooms=96,
+        valid_until=day + timedelta(days=412),
+        key="-".join(digest[start : start + 5] for start in range(8, 33, 5)),
     )
     yield Performance(id=1, connections=65536, guest_mbit=10, uplink_mbit=1000, dns_cache=True)
     for number, (purpose, host, days) in enumerate(
@@ -192,8 +279,11 @@ def _own(gateway: str, day: datetime) -> Iterator[Base]:
     ):
         print_of = hashlib.sha256(f"{gateway} {host}".encode()).hexdigest().upper()
         yield Certificate(
-            id=number, subject=f"{host}.seeblick.example", issuer="Example Hospitality CA 2", purpose=purpose,
-            fingerprint=":".join(print_of[start:start + 2] for start in range(0, 64, 2)),
+            id=number,
+            subject=f"{host}.seeblick.example",
+            issuer="Example Hospitality CA 2",
+            purpose=purpose,
+            fingerprint=":".join(print_of[start : start + 2] for start in range(0, 64, 2)),
             valid_until=day + timedelta(days=days),
         )
     rules: tuple[tuple[str, str, int | None, str, str], ...] = (

@@ -59,9 +59,12 @@ def cluster_rows(firmwares: Iterable[str], peers: Iterable[Peer], connections: b
 def _row(rule: Rule) -> FirewallRule:
     service = rule.service
     return FirewallRule(
-        action="allow", protocol=service.protocol, port=service.port, source=str(ip_network(rule.source)),
+        action="allow",
+        protocol=service.protocol,
+        port=service.port,
+        source=str(ip_network(rule.source)),
         note=f"Cluster: {_NOTES.get(service.use, str(service.use))}",
-    )  # fmt: skip
+    )
 
 
 def missing(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> list[FirewallRule]:
@@ -73,10 +76,16 @@ def missing(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> 
 def as_stated(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
     """Return the rules that let somebody in as the cluster extension takes them."""
     return [
-        {"protocol": row.protocol, "port": row.port, "source": row.source, "note": row.note,
-         "for_others": row.port in _GUESTS_PORTS}
-        for row in rows if row.action == "allow" and row.port is not None
-    ]  # fmt: skip
+        {
+            "protocol": row.protocol,
+            "port": row.port,
+            "source": row.source,
+            "note": row.note,
+            "for_others": row.port in _GUESTS_PORTS,
+        }
+        for row in rows
+        if row.action == "allow" and row.port is not None
+    ]
 
 
 def too_open(row: FirewallRule) -> bool:

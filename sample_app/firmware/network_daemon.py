@@ -143,9 +143,7 @@ class Daemon:
         if verb == "add" and interface.version == 4 and interface.network.prefixlen < 31:
             extra["broadcast"] = str(interface.network.broadcast_address)
         try:
-            kernel.addr(
-                verb, index=index[0], address=str(interface.ip), prefixlen=interface.network.prefixlen, **extra
-            )
+            kernel.addr(verb, index=index[0], address=str(interface.ip), prefixlen=interface.network.prefixlen, **extra)
         except NetlinkError as error:
             return [f"{port}: {address} could not be {'set' if verb == 'add' else 'removed'}: {error.args[-1]}."]
         log.info("%s %s on %s", "set" if verb == "add" else "removed", address, port)
@@ -169,7 +167,8 @@ def main() -> None:
     parser.add_argument("--once", action="store_true", help="apply what is saved and end")
     once: bool = parser.parse_args().once
     daemon = Daemon(
-        state, Path(config["FIRMWARE_NETWORK_RESULT"] or state / network.RESULT_FILE),
+        state,
+        Path(config["FIRMWARE_NETWORK_RESULT"] or state / network.RESULT_FILE),
         Path(config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE,
     )
     firewall = Enforcer(state, result_file(config))

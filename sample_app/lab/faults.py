@@ -229,8 +229,9 @@ class Faults:
             raise LabError(f"this lab has no {cable} cable, only {', '.join(self._lab.cables)}")
 
     def _cable_ports(self) -> dict[str, tuple[Gateway, str]]:
-        return {f"{cable}-{gateway.name}": (gateway, cable)
-                for cable in self._lab.cables for gateway in self._lab.gateways}
+        return {
+            f"{cable}-{gateway.name}": (gateway, cable) for cable in self._lab.cables for gateway in self._lab.gateways
+        }
 
     def _apply(self) -> float:
         changes = "\n".join(self._changes())
@@ -254,8 +255,11 @@ class Faults:
         """Yield the changes of packet rules that are due, all for one transaction."""
         directions: dict[str, Direction] = {"lost_from": "out", "lost_to": "in"}
         for name, direction in directions.items():
-            wanted = {port for port, (gateway, cable) in self._cable_ports().items()
-                      if gateway in self._off or (gateway, cable, direction) in self._cut}
+            wanted = {
+                port
+                for port, (gateway, cable) in self._cable_ports().items()
+                if gateway in self._off or (gateway, cable, direction) in self._cut
+            }
             for verb, ports in (("delete", self._lost[name] - wanted), ("add", wanted - self._lost[name])):
                 if ports:
                     yield f"{verb} element netdev faults {name} {{ {', '.join(sorted(ports))} }}"

@@ -72,5 +72,9 @@ def _ready(gateway: Gateway) -> bool:
 def ends(lab: Lab, gateway: Gateway) -> list[str]:
     """Return the options of ``flask cluster create`` and ``join`` that name the gateway's ports and addresses."""
     ports = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
-    return [part for kind, port in ports.items() if port in gateway.addresses
-            for part in (f"--{kind}", f"{gateway.address(port)}@{port}")]
+    return [
+        part
+        for kind, port in ports.items()
+        if port in gateway.addresses
+        for part in (f"--{kind}", f"{gateway.address(port)}@{port}")
+    ]

@@ -106,7 +106,9 @@ class Gateway:
         """
         self._gateway_address, self._packet_rules = default_gateway, packet_rules
         for path, uid, mode in (
-            (self.directory, 0, 0o755), (self.state, AGENT_UID, 0o750), (self.directory / "home", WEB_UID, 0o750),
+            (self.directory, 0, 0o755),
+            (self.state, AGENT_UID, 0o750),
+            (self.directory / "home", WEB_UID, 0o750),
             (self.directory / "closed", 0, 0),
         ):
             path.mkdir()
@@ -116,18 +118,24 @@ class Gateway:
         self.namespace.sysctl({"net/ipv4/ip_unprivileged_port_start": 0, "net/ipv4/ip_forward": 1})
         self.boot()
 
-    def add_postgres(
-        self, settings: Mapping[str, str] | None = None, disk_mb: int | None = None
-    ) -> PostgresServer:
+    def add_postgres(self, settings: Mapping[str, str] | None = None, disk_mb: int | None = None) -> PostgresServer:
         """Give it a PostgreSQL of its own, not started yet, on its addresses of the links.
 
         :param settings: more lines of ``postgresql.conf``; none: as Debian's package leaves it, but for the addresses.
         :param disk_mb: see :class:`.postgres.PostgresServer`.
         """
-        links = [address.partition("/")[0] for port, addresses in self.addresses.items() if port != "lan0"
-                 for address in addresses if ":" not in address]
+        links = [
+            address.partition("/")[0]
+            for port, addresses in self.addresses.items()
+            if port != "lan0"
+            for address in addresses
+            if ":" not in address
+        ]
         self.postgres = PostgresServer(
-            self.directory / "postgres", addresses=["127.0.0.1", *links], settings=settings, disk_mb=disk_mb,
+            self.directory / "postgres",
+            addresses=["127.0.0.1", *links],
+            settings=settings,
+            disk_mb=disk_mb,
             command=lambda *argv: self._command(POSTGRES_UID, NO_CAPABILITIES, *argv),
         )
         self.postgres.create()
@@ -215,8 +223,11 @@ class Gateway:
         self.namespace.kill_all()
         self.reap()
         time.sleep(tidy_after_s)
-        lines = [f"{what} {port}{how}" for port in self.addresses
-                 for what, how in (("addr flush dev", ""), ("link set", " down"))]
+        lines = [
+            f"{what} {port}{how}"
+            for port in self.addresses
+            for what, how in (("addr flush dev", ""), ("link set", " down"))
+        ]
         self.namespace.ip(*lines)
         if self._packet_rules:
             self.namespace.run("nft", "flush", "ruleset")
@@ -305,8 +316,12 @@ class Gateway:
         """
         flask = (sys.executable, "-m", "flask", "--app", self.app, "cluster", *arguments, "--json")
         done = subprocess.run(
-            self._command(uid, NO_CAPABILITIES, *flask), cwd=self.directory, env=self._environment(),
-            capture_output=True, text=True, timeout=timeout_s,
+            self._command(uid, NO_CAPABILITIES, *flask),
+            cwd=self.directory,
+            env=self._environment(),
+            capture_output=True,
+            text=True,
+            timeout=timeout_s,
         )
         if done.returncode:
             output = done.stderr.strip() or done.stdout.strip()
@@ -343,8 +358,13 @@ class Gateway:
         with contextlib.ExitStack() as files:
             log = files.enter_context((self.directory / f"{name}.log").open("ab"))
             return subprocess.Popen(
-                self._command(uid, capabilities, *argv), cwd=self.directory, env=self._environment(),
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
+                self._command(uid, capabilities, *argv),
+                cwd=self.directory,
+                env=self._environment(),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
             )
 
     def _command(self, uid: int, capabilities: str, *argv: str) -> list[str]:

@@ -28,7 +28,8 @@ def sell_voucher(gateway: Gateway, note: str = "") -> str:
     with gateway.postgres_in_place().connect(user="hsmx") as connection:
         connection.execute(
             "INSERT INTO voucher (code, hours, devices, note, state, created_at) "
-            "VALUES (%s, 24, 1, %s, 'unused', now())", (code, note)
+            "VALUES (%s, 24, 1, %s, 'unused', now())",
+            (code, note),
         )
     return code
 
@@ -104,11 +105,14 @@ class Guest:
         records = self.records()
         updates = list(itertools.dropwhile(lambda one: one.status == "start", records))
         return (
-            len({(one.nas, one.session) for one in records}) == 1 and records[0].status == "start"
+            len({(one.nas, one.session) for one in records}) == 1
+            and records[0].status == "start"
             and all(one.status == "interim" and one.seconds <= one.at - self.login_at for one in updates)
-            and all(one.seconds <= then.seconds and one.received_bytes <= then.received_bytes
-                    for one, then in itertools.pairwise(updates))
-        )  # fmt: skip
+            and all(
+                one.seconds <= then.seconds and one.received_bytes <= then.received_bytes
+                for one, then in itertools.pairwise(updates)
+            )
+        )
 
     def _surf(self) -> None:
         while not self._ended.wait(PAGE_INTERVAL_S):

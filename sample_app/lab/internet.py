@@ -74,9 +74,15 @@ class Internet:
         for server in self._servers:
             threading.Thread(target=server.serve_forever, args=(0.2,), daemon=True).start()
         self.resolver = lab.router.popen(
-            "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--log-facility=-",
-            "--no-resolv", "--no-hosts", f"--address=/{SITE}/{lab.outside}",
-        )  # fmt: skip
+            "dnsmasq",
+            "--keep-in-foreground",
+            "--conf-file=/dev/null",
+            "--pid-file=",
+            "--log-facility=-",
+            "--no-resolv",
+            "--no-hosts",
+            f"--address=/{SITE}/{lab.outside}",
+        )
 
     def close(self) -> None:
         self.resolver.kill()
@@ -92,9 +98,15 @@ class Internet:
         while body:
             told[body[0]], body = body[2 : body[1]], body[body[1] :]
         status = {number: word for word, number in radius.STATUS.items()}[told[radius.STATUS_TYPE][-1]]
-        self.records.append(Record(
-            time.monotonic(), (sender, told[radius.NAS_IDENTIFIER].decode()), told[radius.USER_NAME].decode(),
-            told[radius.SESSION_ID].decode(), status, int.from_bytes(told.get(radius.SESSION_TIME, b"")),
-            int.from_bytes(told.get(radius.OUTPUT_GIGAWORDS, b"") + told.get(radius.OUTPUT_OCTETS, b"")),
-        ))  # fmt: skip
+        self.records.append(
+            Record(
+                time.monotonic(),
+                (sender, told[radius.NAS_IDENTIFIER].decode()),
+                told[radius.USER_NAME].decode(),
+                told[radius.SESSION_ID].decode(),
+                status,
+                int.from_bytes(told.get(radius.SESSION_TIME, b"")),
+                int.from_bytes(told.get(radius.OUTPUT_GIGAWORDS, b"") + told.get(radius.OUTPUT_OCTETS, b"")),
+            )
+        )
         return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

@@ -85,7 +85,9 @@ class Watcher:
             self._file = Path(output.name).open()  # A position of its own, independent of the writer's.
             self._process = subprocess.Popen(
                 [sys.executable, "-m", self.PROGRAM, *self._arguments],
-                cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=output,
+                cwd=REPOSITORY,
+                stdin=subprocess.PIPE,
+                stdout=output,
                 process_group=0,  # Ctrl-C is for the caller; a probe ends when its input closes
             )
         deadline = time.monotonic() + TIMEOUT_S
@@ -203,8 +205,11 @@ class Sweeper(Watcher):
         """
         deadline = time.monotonic() + timeout_s
         while True:
-            found = {which for _number, which, sent, _answered in self.records()[-200 * len(self.addresses) :]
-                     if sent > after}
+            found = {
+                which
+                for _number, which, sent, _answered in self.records()[-200 * len(self.addresses) :]
+                if sent > after
+            }
             if len(found) == len(self.addresses):
                 return
             if time.monotonic() > deadline:

@@ -70,8 +70,16 @@ def as_postgres(*argv: str) -> list[str]:
     """Return the command that runs ``argv`` as the user of the lab's servers: PostgreSQL refuses to be root."""
     if os.geteuid():
         return list(argv)
-    return ["setpriv", f"--reuid={POSTGRES_UID}", f"--regid={GROUP}", "--clear-groups", "--no-new-privs",
-            f"--inh-caps={NO_CAPABILITIES}", f"--bounding-set={NO_CAPABILITIES}", *argv]
+    return [
+        "setpriv",
+        f"--reuid={POSTGRES_UID}",
+        f"--regid={GROUP}",
+        "--clear-groups",
+        "--no-new-privs",
+        f"--inh-caps={NO_CAPABILITIES}",
+        f"--bounding-set={NO_CAPABILITIES}",
+        *argv,
+    ]
 
 
 class PostgresServer:
@@ -89,8 +97,13 @@ class PostgresServer:
     """
 
     def __init__(
-        self, directory: Path, *, addresses: Sequence[str] = ("127.0.0.1",), port: int = 5432,
-        settings: Mapping[str, str] | None = None, command: Callable[..., Sequence[str]] = as_postgres,
+        self,
+        directory: Path,
+        *,
+        addresses: Sequence[str] = ("127.0.0.1",),
+        port: int = 5432,
+        settings: Mapping[str, str] | None = None,
+        command: Callable[..., Sequence[str]] = as_postgres,
         disk_mb: int | None = None,
     ) -> None:
         self.directory = directory
@@ -137,10 +150,12 @@ class PostgresServer:
             image = _image()
         run(["cp", "-a", f"{image}/.", str(self.data)])
         wanted = {
-            "listen_addresses": ",".join(self.addresses), "port": str(self.port),
+            "listen_addresses": ",".join(self.addresses),
+            "port": str(self.port),
             "unix_socket_directories": str(self.directory),
             # Ordinary files in its directory: nothing is left in the machine's memory by a server that was killed.
-            "dynamic_shared_memory_type": "mmap", **self.settings,
+            "dynamic_shared_memory_type": "mmap",
+            **self.settings,
         }
         with (self.data / "postgresql.conf").open("a") as conf:
             conf.writelines(f"{name} = {_quoted(value)}\n" for name, value in wanted.items())
@@ -154,8 +169,12 @@ class PostgresServer:
             raise LabError(f"{self} runs already")
         with (self.directory / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                self._command(_program("postgres"), "-D", str(self.data)), cwd=self.directory, stdin=subprocess.DEVNULL,
-                stdout=log, stderr=log, start_new_session=True,
+                self._command(_program("postgres"), "-D", str(self.data)),
+                cwd=self.directory,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
                 env={"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self.directory), "LANG": "C.UTF-8"},
             )
         deadline = time.monotonic() + timeout_s
@@ -260,8 +279,18 @@ def _image() -> Path:
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     if not os.geteuid():
         os.chown(directory, POSTGRES_UID, GROUP)
-    arguments = ("-D", str(directory), "-U", "postgres", "-E", "UTF8", "--locale=C.UTF-8", "--no-sync",
-                 "--auth-local=trust", "--auth-host=scram-sha-256")
+    arguments = (
+        "-D",
+        str(directory),
+        "-U",
+        "postgres",
+        "-E",
+        "UTF8",
+        "--locale=C.UTF-8",
+        "--no-sync",
+        "--auth-local=trust",
+        "--auth-host=scram-sha-256",
+    )
     with _known_user() as known:
         run([*known, *as_postgres(_program("initdb"), *arguments)], timeout_s=120)
     return directory

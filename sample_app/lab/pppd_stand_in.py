@@ -39,10 +39,31 @@ ECHO, ECHO_REPLY = 9, 10
 #: pppd's exit codes.
 FATAL, OPTIONS, SIGNALLED, NEGOTIATION, DEAD_PEER, HANGUP, AUTHENTICATION = 1, 2, 5, 10, 15, 16, 19
 RETRY_S, TRIES, TERMINATE_S = 3.0, 10, 3.0
-_EXTRA = {"plugin": 1, "user": 1, "password": 1, "mtu": 1, "mru": 1, "ipparam": 1, "lcp-echo-interval": 1,
-          "lcp-echo-failure": 1, "maxfail": 1, "rp_pppoe_service": 1, "rp_pppoe_ac": 1, "pppoe-padi-timeout": 1,
-          "pppoe-padi-attempts": 1, "lcp-restart": 1, "lcp-max-configure": 1, "lcp-max-terminate": 1, "ipcp-restart": 1,
-          "ipcp-max-configure": 1, "defaultroute-metric": 1, "pty": 1, "file": 1, "call": 1, "logfd": 1}
+_EXTRA = {
+    "plugin": 1,
+    "user": 1,
+    "password": 1,
+    "mtu": 1,
+    "mru": 1,
+    "ipparam": 1,
+    "lcp-echo-interval": 1,
+    "lcp-echo-failure": 1,
+    "maxfail": 1,
+    "rp_pppoe_service": 1,
+    "rp_pppoe_ac": 1,
+    "pppoe-padi-timeout": 1,
+    "pppoe-padi-attempts": 1,
+    "lcp-restart": 1,
+    "lcp-max-configure": 1,
+    "lcp-max-terminate": 1,
+    "ipcp-restart": 1,
+    "ipcp-max-configure": 1,
+    "defaultroute-metric": 1,
+    "pty": 1,
+    "file": 1,
+    "call": 1,
+    "logfd": 1,
+}
 
 
 class Ended(Exception):
@@ -190,10 +211,17 @@ class Link:
     :param serves: its own address, and the one that it gives; None at the dialling end.
     """
 
-    def __init__(self, wire: Wire, calls: Wire, peer: bytes, session: int, chosen: dict[str, str],
-                 serves: tuple[str, str] | None) -> None:
+    def __init__(
+        self, wire: Wire, calls: Wire, peer: bytes, session: int, chosen: dict[str, str], serves: tuple[str, str] | None
+    ) -> None:
         self.wire, self.calls, self.peer, self.session, self.chosen, self.serves = (
-            wire, calls, peer, session, chosen, serves)
+            wire,
+            calls,
+            peer,
+            session,
+            chosen,
+            serves,
+        )
         self.secrets = _secrets() if serves else set()
         self.address = socket.inet_aton(serves[0] if serves else "0.0.0.0")
         self.far = b""

@@ -71,7 +71,8 @@ class PPPoEWatch:
         """Return the pairs of engagements of different gateways that were under way at the same time."""
         found = list(self.engagements)
         return [
-            (one, other) for one, other in itertools.combinations(found, 2)
+            (one, other)
+            for one, other in itertools.combinations(found, 2)
             if one.mac != other.mac and one.began <= other.last and other.began <= one.last
         ]
 

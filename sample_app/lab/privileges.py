@@ -52,8 +52,11 @@ def _mounts(machine: Path) -> Iterator[str]:
         yield _bind(users, Path("/etc/passwd"))
     if (tun := machine / "tun").exists():
         yield _bind(tun, _TUN)
-    needed = {path: closed for path in (REPOSITORY, Path(sys.prefix), Path(sys.base_prefix))
-              if (closed := _closed_ancestor(path))}
+    needed = {
+        path: closed
+        for path in (REPOSITORY, Path(sys.prefix), Path(sys.base_prefix))
+        if (closed := _closed_ancestor(path))
+    }
     for number, path in enumerate(needed):
         aside = machine / f"needed-{number}"
         yield f"mkdir -p {_quoted(aside)}"

@@ -151,8 +151,11 @@ class Addresses:
         # two reads would look as if both had it.
         now = round(time.monotonic(), 6)
         records: list[list[Any]] = []
-        while found := [[name, now, event.present, event.address]
-                        for name, source in self._sources.items() for event in source.read()]:
+        while found := [
+            [name, now, event.present, event.address]
+            for name, source in self._sources.items()
+            for event in source.read()
+        ]:
             records += found
         return records
 

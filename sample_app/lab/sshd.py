@@ -49,11 +49,17 @@ class Sshd:
     def start(self) -> None:
         passwd = shlex.quote(str(self._directory / "passwd"))
         steps = [
-            f"mount --bind {passwd} /etc/passwd", "mount -t tmpfs none /run", "mkdir -m 755 /run/sshd",
+            f"mount --bind {passwd} /etc/passwd",
+            "mount -t tmpfs none /run",
+            "mkdir -m 755 /run/sshd",
             f"exec {PROGRAM} -D -e -f {shlex.quote(str(self._directory / 'sshd_config'))}",
-        ]  # fmt: skip
+        ]
         with (self._directory / "sshd.log").open("ab") as log:
             self.process = subprocess.Popen(
-                self._namespace.command("sh", "-euc", "\n".join(steps)), stdin=subprocess.DEVNULL, stdout=log,
-                stderr=log, start_new_session=True, env={"PATH": os.defpath, "LANG": "C.UTF-8"},
-            )  # fmt: skip
+                self._namespace.command("sh", "-euc", "\n".join(steps)),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env={"PATH": os.defpath, "LANG": "C.UTF-8"},
+            )

@@ -121,7 +121,10 @@ class Lab:
         ports |= {port: (*ports[port], *addresses) for port, addresses in (more or {}).items()}
         self.a, self.b = (
             Gateway(
-                side, Namespace(f"{self.name}-{side}"), self.directory / side, app,
+                side,
+                Namespace(f"{self.name}-{side}"),
+                self.directory / side,
+                app,
                 {port: tuple(each.format(number) for each in addresses) for port, addresses in ports.items()},
             )
             for side, number in (("a", 1), ("b", 2))
@@ -175,8 +178,10 @@ class Lab:
         self.client.sysctl(_KEEPS_NEIGHBOURS)
         for host, number in ((self.client, 50), (self.router, 254)):
             host.ip(
-                "link set lo up", "link set lan0 up",
-                f"addr add 10.0.0.{number}/24 dev lan0", f"addr add fd00:0:0:1::{number}/64 dev lan0 nodad",
+                "link set lo up",
+                "link set lan0 up",
+                f"addr add 10.0.0.{number}/24 dev lan0",
+                f"addr add fd00:0:0:1::{number}/64 dev lan0 nodad",
             )
         for number, port in enumerate(self.lans.values()):
             self.client.ip(f"link set {port} up", f"addr add 10.{4 + number}.255.50/16 dev {port}")
@@ -219,8 +224,10 @@ class Lab:
 
 def remove_stale_labs() -> None:
     """Remove what labs left behind whose owner was killed."""
-    names = [path.name for path in (*Path("/run/netns").glob(f"{_PREFIX}-*"),
-                                    *Path(tempfile.gettempdir()).glob(f"{_PREFIX}-*"))]
+    names = [
+        path.name
+        for path in (*Path("/run/netns").glob(f"{_PREFIX}-*"), *Path(tempfile.gettempdir()).glob(f"{_PREFIX}-*"))
+    ]
     labs = {tuple(name.split("-")[1:4]) for name in names}
     for lab in labs:
         if len(lab) == 3 and all(part.isdigit() for part in lab) and _start_time(int(lab[0])) != lab[1]:

@@ -91,9 +91,15 @@ class Bench:
                 return
             gateway = self._gateways.get(name)
             perform = {
-                "pull": self._pull, "plug": self._plug, "power_off": self._power_off, "power_on": self._power_on,
+                "pull": self._pull,
+                "plug": self._plug,
+                "power_off": self._power_off,
+                "power_on": self._power_on,
                 "reboot": self._reboot,
-                "freeze": self._freeze, "thaw": self._thaw, "kill": self._kill, "start": self._start,
+                "freeze": self._freeze,
+                "thaw": self._thaw,
+                "kill": self._kill,
+                "start": self._start,
                 "failover": self._failover,
             }.get(action)
             if gateway is None or perform is None or (cable and cable not in self.lab.cables):
@@ -230,8 +236,11 @@ class Bench:
             return None
         records = guest.records()
         return {
-            "pages": guest.pages, "errors": guest.errors, "logins_lost": guest.logins_lost,
-            "sessions": len({one.session for one in records}), "seconds": records[-1].seconds if records else 0,
+            "pages": guest.pages,
+            "errors": guest.errors,
+            "logins_lost": guest.logins_lost,
+            "sessions": len({one.session for one in records}),
+            "seconds": records[-1].seconds if records else 0,
         }
 
     def _gateway(self, gateway: Gateway) -> dict[str, Any]:
@@ -276,8 +285,13 @@ class Bench:
             if entry.outage.until is None and now > entry.outage.at + BLAME_S:
                 entry.outage.until = now
             outage_ms = round(entry.outage.longest_s * 1000) if entry.outage.longest_s > RHYTHM_S else 0
-        return {"ago_s": round(now - entry.at), "at": round(entry.at, 2), "text": entry.text, "kind": entry.kind,
-                "outage_ms": outage_ms}
+        return {
+            "ago_s": round(now - entry.at),
+            "at": round(entry.at, 2),
+            "text": entry.text,
+            "kind": entry.kind,
+            "outage_ms": outage_ms,
+        }
 
     def _blame(self, text: str) -> None:
         """Log an action, and look for the outage it causes."""

@@ -142,7 +142,9 @@ class LiveClient:
     def _follow(self, take: Any, *arguments: str) -> tuple[subprocess.Popen[bytes], threading.Thread]:
         process = subprocess.Popen(
             [sys.executable, "-m", "sample_app.lab.probe", *arguments],
-            cwd=_REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            cwd=_REPOSITORY,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
             process_group=0,  # Ctrl-C is for the demo; a probe ends when its input closes
         )
 

@@ -71,9 +71,7 @@ class LabPage:
     def __init__(self, lab: Lab, machines: Machines, links: dict[str, str], port: int) -> None:
         logging.getLogger("werkzeug").setLevel(logging.ERROR)
         self.bench = Bench(lab, machines)
-        self._server = make_server(
-            "127.0.0.1", port, create_app(self.bench, links, lab.virtual_ip), threaded=True
-        )
+        self._server = make_server("127.0.0.1", port, create_app(self.bench, links, lab.virtual_ip), threaded=True)
         self._thread = threading.Thread(target=self._server.serve_forever, name="lab page", daemon=True)
         self._thread.start()
 

@@ -45,10 +45,13 @@ def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
 
 def _attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
     told = {
-        radius.STATUS_TYPE: radius.STATUS[status], radius.SESSION_ID: login.session, radius.USER_NAME: login.voucher,
+        radius.STATUS_TYPE: radius.STATUS[status],
+        radius.SESSION_ID: login.session,
+        radius.USER_NAME: login.voucher,
         radius.NAS_IDENTIFIER: f"portal-{site.address}",  # the pair is one NAS
-        radius.CALLING_STATION_ID: login.mac, radius.FRAMED_IP_ADDRESS: int(IPv4Address(login.address)),
-    }  # fmt: skip
+        radius.CALLING_STATION_ID: login.mac,
+        radius.FRAMED_IP_ADDRESS: int(IPv4Address(login.address)),
+    }
     if status != "start":
         told[radius.SESSION_TIME] = login.seconds
         told[radius.INPUT_GIGAWORDS], told[radius.INPUT_OCTETS] = divmod(login.sent_bytes, 2**32)

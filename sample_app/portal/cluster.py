@@ -17,16 +17,26 @@ def configuration(site: Site) -> dict[str, Any]:
     """Return keys of the app's configuration."""
     dns = [*_DNSMASQ, "--no-resolv", "--no-hosts", "--local-service", f"--server={site.resolver}"]
     dhcp = [
-        *_DNSMASQ, "--port=0", "--no-ping", "--quiet-dhcp", "--dhcp-authoritative", f"--dhcp-range={site.pool},12h",
-        f"--dhcp-leasefile={site.leases}", f"--dhcp-option=option:router,{site.address}",
+        *_DNSMASQ,
+        "--port=0",
+        "--no-ping",
+        "--quiet-dhcp",
+        "--dhcp-authoritative",
+        f"--dhcp-range={site.pool},12h",
+        f"--dhcp-leasefile={site.leases}",
+        f"--dhcp-option=option:router,{site.address}",
         f"--dhcp-option=option:dns-server,{site.address}",
         f"--conf-dir={Path(site.socket).parent},*.dhcp",  # further options of this gateway
-    ]  # fmt: skip
+    ]
     each = {"port": site.port, "every_s": 2}
     return {
         "HSMX_CLUSTER_SERVICES": [
-            {"name": "Permitted guests", "run": [sys.executable, "-m", "sample_app.portal.gate"], "runs_on": "both",
-             "refresh": [sys.executable, "-I", "-S", refresh.__file__, site.socket]},
+            {
+                "name": "Permitted guests",
+                "run": [sys.executable, "-m", "sample_app.portal.gate"],
+                "runs_on": "both",
+                "refresh": [sys.executable, "-I", "-S", refresh.__file__, site.socket],
+            },
             {"name": "DNS", "run": dns, "runs_on": "both"},
             {"name": "DHCP", "run": dhcp},
             {"name": "RADIUS accounting", "run": [sys.executable, "-m", "sample_app.portal.accounting"]},
@@ -38,4 +48,4 @@ def configuration(site: Site) -> dict[str, Any]:
             {"kind": "dns", "ask": site.probe_name, "command": [*dns, "--test"], **each},
             {"kind": "uplink", "ask": site.probe_host, "command": _FORWARDS, **each},
         ],
-    }  # fmt: skip
+    }

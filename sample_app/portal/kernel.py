@@ -33,10 +33,13 @@ class Permit:
 
 def load(port: str, permits: Collection[Permit]) -> None:
     """Let these devices pass, and no others. The limits come first, and the rules change in one transaction."""
-    queues = [] if "htb 1:" in _run("tc", "qdisc", "show", "dev", port) else [
-        f"qdisc replace dev {port} root handle 1: htb"]  # fmt: skip
-    queues += [f"class replace dev {port} parent 1: classid {one.queue} htb rate {one.kbit}kbit quantum 1514"
-               for one in permits]  # fmt: skip
+    queues = (
+        [] if "htb 1:" in _run("tc", "qdisc", "show", "dev", port) else [f"qdisc replace dev {port} root handle 1: htb"]
+    )
+    queues += [
+        f"class replace dev {port} parent 1: classid {one.queue} htb rate {one.kbit}kbit quantum 1514"
+        for one in permits
+    ]
     _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
     _run("nft", "-f", "-", stdin=_rules(port, permits))
 
@@ -44,7 +47,8 @@ def load(port: str, permits: Collection[Permit]) -> None:
 def _rules(port: str, permits: Collection[Permit]) -> str:
     guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the second one is there with a virtual MAC
     # Flushing a table leaves its counters alone.
-    return f"""
+    return (
+        f"""
 table {TABLE} {{ set permitted {{ type ether_addr . ipv4_addr; }}; }}
 flush table {TABLE}
 flush set {TABLE} permitted
@@ -66,14 +70,20 @@ table {TABLE} {{
         {guests} reject
         goto limits
     }}
-}}""" + "".join(f"""
+}}"""
+        + "".join(
+            f"""
 add element {TABLE} permitted {{ {one.mac} . {one.address} }}
 add counter {TABLE} sent_{one.session}
 add counter {TABLE} received_{one.session}
 add rule {TABLE} limits ip saddr {one.address} limit rate over {one.kbit * 125} bytes/second drop
 add rule {TABLE} limits ip saddr {one.address} counter name sent_{one.session}
 add rule {TABLE} limits ip daddr {one.address} counter name received_{one.session} meta priority set {one.queue}
-""" for one in permits) + "\n"  # fmt: skip
+"""
+            for one in permits
+        )
+        + "\n"
+    )
 
 
 def listing(port: str) -> str:

@@ -13,9 +13,17 @@ from . import chaos, data, failover, files, former, fuzz, guests, history, netwo
 from .results import Results
 
 BENCHES = {
-    "failover": failover, "data": data, "network": network, "files": files, "simulation": simulation, "chaos": chaos,
-    "fuzz": fuzz, "guests": guests, "history": history, "pages": pages,
-}  # fmt: skip
+    "failover": failover,
+    "data": data,
+    "network": network,
+    "files": files,
+    "simulation": simulation,
+    "chaos": chaos,
+    "fuzz": fuzz,
+    "guests": guests,
+    "history": history,
+    "pages": pages,
+}
 
 
 def main() -> int:
@@ -27,7 +35,8 @@ def main() -> int:
     parser.add_argument("--cases", default="", help="only these, separated by commas (default: all)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the summary here, too")
     parser.add_argument(
-        "--again", action="store_true",
+        "--again",
+        action="store_true",
         help="measure anew; else the runs that this commit, or what is simulated, has had already count",
     )
     parser.add_argument("--seconds", type=float, default=fuzz.SECONDS, help="fuzz: time of each run (default: 300)")

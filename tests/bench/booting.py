@@ -38,8 +38,12 @@ def measure(results: Results, runs: int) -> None:
                     figures, why = _boot(lab)
                     tries_left = _TRIES
                     results.add(figures)
-                    print(", ".join(f"{case} {value:.2f} {UNITS[case]}" for case, value in figures.items()), why,
-                          file=sys.stderr, flush=True)
+                    print(
+                        ", ".join(f"{case} {value:.2f} {UNITS[case]}" for case, value in figures.items()),
+                        why,
+                        file=sys.stderr,
+                        flush=True,
+                    )
                     if why:
                         results.add_failure("booting_together", why)
         except (LabError, subprocess.SubprocessError) as error:  # a machine that is busy may be too slow for it
@@ -71,8 +75,11 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     wrong += [f"two gateways held an address for {two_ms:.1f} ms"] if two_ms else []
     wrong += [f"the address came to a gateway {moves} times"] if moves != 1 else []
     wrong += [f"roles are {found}"] if sorted(found.values()) != ["active", "passive"] else []
-    figures = {"booting_together": float(bool(wrong)), "booting_together_s": answered - at,
-               "booting_together_two": two_ms}
+    figures = {
+        "booting_together": float(bool(wrong)),
+        "booting_together_s": answered - at,
+        "booting_together_two": two_ms,
+    }
     return figures, "; ".join(wrong)
 
 

@@ -13,9 +13,11 @@ UNITS = {"broken_cores": "", "broken_cores_caught": "", "broken_cores_caught_aft
 def measure(results: Results) -> None:
     """Judge each broken core once; the court keeps its verdicts, and goes on where it was interrupted."""
     verdicts = list(Court().judge(all_cores()))
-    results.values.update({
-        "broken_cores": [len(verdicts)],
-        "broken_cores_caught": [sum(one.caught for one in verdicts)],
-        "broken_cores_caught_after": [one.runs for one in verdicts if one.judge == "seed"],
-    })  # fmt: skip
+    results.values.update(
+        {
+            "broken_cores": [len(verdicts)],
+            "broken_cores_caught": [sum(one.caught for one in verdicts)],
+            "broken_cores_caught_after": [one.runs for one in verdicts if one.judge == "seed"],
+        }
+    )
     results.failures += [f"broken_cores_caught: {one.name}: {one.idea}" for one in verdicts if not one.caught]

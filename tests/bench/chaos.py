@@ -38,7 +38,11 @@ def _cases(arbiter: ArbiterUse) -> tuple[str, ...]:
 
 def _units(arbiter: ArbiterUse) -> dict[str, str]:
     units = {
-        "faults": "count", "lost_acknowledged": "count", "unconverged": "count", "converged_s": "s", "episode_s": "s",
+        "faults": "count",
+        "lost_acknowledged": "count",
+        "unconverged": "count",
+        "converged_s": "s",
+        "episode_s": "s",
         **{f"{time}_{case}": "ms" for time in TIMES for case in _cases(arbiter)},
     }
     return {PREFIXES[arbiter] + name: unit for name, unit in units.items()}
@@ -74,11 +78,16 @@ def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
             add({"lost_acknowledged": verdict.lost})
             return
         cost = {f"{time}_{verdict.case}": float(getattr(verdict, found)) for time, found in TIMES.items()}
-        add({
-            "faults": verdict.faults, "lost_acknowledged": verdict.lost, "episode_s": took_s,
-            "unconverged": float(verdict.converged_s is None), "converged_s": verdict.converged_s or 0.0,
-            **(cost if verdict.faults else {}),  # what was refused has cost nothing, and shows nothing
-        })
+        add(
+            {
+                "faults": verdict.faults,
+                "lost_acknowledged": verdict.lost,
+                "episode_s": took_s,
+                "unconverged": float(verdict.converged_s is None),
+                "converged_s": verdict.converged_s or 0.0,
+                **(cost if verdict.faults else {}),  # what was refused has cost nothing, and shows nothing
+            }
+        )
 
     run = Run(SEED + arbiter, results.path.with_suffix(""), told=told, arbiter=arbiter)
     left_s = minutes * 60 - sum(results.values.get(f"{PREFIXES[arbiter]}episode_s", ()))
@@ -99,8 +108,11 @@ def beside_bounds(results: Results, arbiter: ArbiterUse = ArbiterUse.NONE) -> st
         if any(found):
             kinds = SEVERAL.get(case, [of_stalls.get(case, case)])
             allowed = bound(kinds, stalled=case in of_stalls, arbiter=arbiter)
-            lines.append(f"{PREFIXES[arbiter] + case:<34}{len(found[0]):>9}" + "".join(
-                f"{max(values, default=0):>16.0f}{getattr(allowed, name):>8.0f}"
-                for values, name in zip(found, TIMES.values(), strict=True)
-            ))
+            lines.append(
+                f"{PREFIXES[arbiter] + case:<34}{len(found[0]):>9}"
+                + "".join(
+                    f"{max(values, default=0):>16.0f}{getattr(allowed, name):>8.0f}"
+                    for values, name in zip(found, TIMES.values(), strict=True)
+                )
+            )
     return "\n".join(lines)

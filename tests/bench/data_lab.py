@@ -223,7 +223,9 @@ def _wait(done: Callable[[], object], why: str, timeout_s: float = 20) -> None:
 
 @contextlib.contextmanager
 def hotel(
-    fill: Callable[[Lab], None] = lambda _: None, synchronous: bool = True, formed_within_s: float = 20,
+    fill: Callable[[Lab], None] = lambda _: None,
+    synchronous: bool = True,
+    formed_within_s: float = 20,
     install: Callable[[Lab], None] = lambda _: None,
 ) -> Iterator[Hotel]:
     """Give a pair; ``install`` is called before it starts, and ``fill`` before it is formed."""
@@ -260,25 +262,39 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                     pair.let_lag(active, random.choice((0, 0.2)))
                 at = pair.lab.faults.power_off(active, TIDY_AFTER_S)
                 pair.end_lag(active)
-                _wait(lambda: sum(sale.sent > at for sale in seller.sales()) > MIN_ACCEPTED,
-                      f"{survivor} has accepted no sale")
-                _wait(lambda: sum(each.host == host for each in writers.acknowledged) > MIN_ACCEPTED,
-                      f"{survivor} has accepted no row")
+                _wait(
+                    lambda: sum(sale.sent > at for sale in seller.sales()) > MIN_ACCEPTED,
+                    f"{survivor} has accepted no sale",
+                )
+                _wait(
+                    lambda: sum(each.host == host for each in writers.acknowledged) > MIN_ACCEPTED,
+                    f"{survivor} has accepted no row",
+                )
                 rejoin_ms = pair.power_on(active, survivor)
             pair.compare(survivor)
             there, kept = pair.names(survivor, writers.first), pair.kept(active)
             quarantined = {name for _, _, name in kept}
             missing = clients.acknowledged() - there
             # The power is cut a moment after `at`, so the former active gateway may still have accepted a sale.
-            figures = {"first_write": min(sale.answered for sale in clients.sales if sale.answered > at + CUT_S),
-                       "first_write_socket": min(each.end for each in writers.acknowledged if each.host == host)}
+            figures = {
+                "first_write": min(sale.answered for sale in clients.sales if sale.answered > at + CUT_S),
+                "first_write_socket": min(each.end for each in writers.acknowledged if each.host == host),
+            }
             if synchronous:
-                return {"lost_acknowledged": len(missing - quarantined), "missing_acknowledged": len(missing),
-                        **{case: (when - at) * 1000 for case, when in figures.items()}, "rejoin": rejoin_ms}
+                return {
+                    "lost_acknowledged": len(missing - quarantined),
+                    "missing_acknowledged": len(missing),
+                    **{case: (when - at) * 1000 for case, when in figures.items()},
+                    "rejoin": rejoin_ms,
+                }
             extra = [row for row in kept if not _belongs(row, there, writers)]
-            return {"quarantine_missing": len(missing - quarantined), "quarantine_extra": len(extra),
-                    "quarantine_kept": len(kept),
-                    "missing_asynchronous": len(missing), "rejoin_asynchronous": rejoin_ms}
+            return {
+                "quarantine_missing": len(missing - quarantined),
+                "quarantine_extra": len(extra),
+                "quarantine_kept": len(kept),
+                "missing_asynchronous": len(missing),
+                "rejoin_asynchronous": rejoin_ms,
+            }
 
         yield run
 
@@ -347,10 +363,26 @@ def _stage(units: dict[str, str], ready: Callable[..., contextlib.AbstractContex
 
 
 STAGES = (
-    _stage({"lost_acknowledged": "count", "missing_acknowledged": "count", "first_write": "ms",
-            "first_write_socket": "ms", "rejoin": "ms"}, partial(_active_lost, synchronous=True)),
-    _stage({"quarantine_missing": "count", "quarantine_extra": "count", "quarantine_kept": "count",
-            "missing_asynchronous": "count", "rejoin_asynchronous": "ms"}, partial(_active_lost, synchronous=False)),
+    _stage(
+        {
+            "lost_acknowledged": "count",
+            "missing_acknowledged": "count",
+            "first_write": "ms",
+            "first_write_socket": "ms",
+            "rejoin": "ms",
+        },
+        partial(_active_lost, synchronous=True),
+    ),
+    _stage(
+        {
+            "quarantine_missing": "count",
+            "quarantine_extra": "count",
+            "quarantine_kept": "count",
+            "missing_asynchronous": "count",
+            "rejoin_asynchronous": "ms",
+        },
+        partial(_active_lost, synchronous=False),
+    ),
     _stage({"stall_passive_lost": "ms"}, _passive_lost),
     _stage({"stall_sync_cable": "ms", "stall_sync_cable_back": "ms", "lost_sync_cable": "count"}, _sync_cable_lost),
 )

@@ -176,10 +176,14 @@ def _forming() -> Iterator[Run]:
 def _first_copy(active: Side, passive: Side) -> None:
     with connect(passive.server.dsn) as own, connect(active.server.dsn) as peer:
         between = Gateways(
-            own, peer, lambda: connect(passive.server.dsn),
+            own,
+            peer,
+            lambda: connect(passive.server.dsn),
             lambda **parameters: connect(active.server.dsn, **parameters),
-            make_conninfo(active.server.dsn, user=FOLLOWER, password=PASSWORD), passive.node_id, active.node_id,
-        )  # fmt: skip
+            make_conninfo(active.server.dsn, user=FOLLOWER, password=PASSWORD),
+            passive.node_id,
+            active.node_id,
+        )
         follow.first_copy(between, passive.scope, "its system", Progress())
 
 
@@ -193,7 +197,9 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
         from_, into = (
             [str(directory / name), "-h", str(server.directory), "-p", str(server.port), "-U", "postgres", *more]
             for name, server, more in (
-                ("pg_dump", source, ("-t", "voucher", "postgres")), ("psql", target, ("-X", "-q", "plain")))
+                ("pg_dump", source, ("-t", "voucher", "postgres")),
+                ("psql", target, ("-X", "-q", "plain")),
+            )
         )
         began = time.monotonic()
         with subprocess.Popen(from_, stdout=subprocess.PIPE) as dump:
@@ -214,6 +220,8 @@ STAGES = (
     Stage({"rejoin_100k": "ms"}, _many_missed),
     Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _much_missed, takes_long=True),
     Stage({"forming_10m_ratio": "ratio", "forming_10m": "s"}, _forming, takes_long=True),
-    *(Stage({f"sale_wait_5m_{kind}": "ms", f"in_step_5m_{kind}": "s"}, partial(_large_transaction, kind), True)
-      for kind in _AT_ONCE),
+    *(
+        Stage({f"sale_wait_5m_{kind}": "ms", f"in_step_5m_{kind}": "s"}, partial(_large_transaction, kind), True)
+        for kind in _AT_ONCE
+    ),
 )

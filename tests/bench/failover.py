@@ -185,7 +185,9 @@ def units_of(contenders: Sequence[Contender], scenarios: Sequence[Scenario]) -> 
     """Return every case with its unit, ours first."""
     return {
         contender.case(case): unit
-        for contender in contenders for scenario in scenarios for case, unit in scenario.units.items()
+        for contender in contenders
+        for scenario in scenarios
+        for case, unit in scenario.units.items()
         if contender.case(case) in scenario.cases(contender)
     }
 
@@ -199,8 +201,12 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
 
 
 def measure_each(
-    contenders: Sequence[Contender], scenarios: Sequence[Scenario], results: Results, cases: Sequence[str],
-    runs: int, long_runs: int,
+    contenders: Sequence[Contender],
+    scenarios: Sequence[Scenario],
+    results: Results,
+    cases: Sequence[str],
+    runs: int,
+    long_runs: int,
 ) -> None:
     """Run what is missing of the wanted cases of some scenarios, the contenders in turn."""
     with contextlib.ExitStack() as stack:

@@ -58,7 +58,10 @@ def _run(results: Results, name: str) -> None:
         return
     for crash, kept in found["crashes"].items():
         results.add_failure(f"{name}_crashes", f"{crash} ({kept})")
-    results.add({
-        f"{name}_executions": found["executions"], f"{name}_crashes": len(found["crashes"]),
-        f"{name}_longest_ms": found["longest_ms"],
-    })  # fmt: skip
+    results.add(
+        {
+            f"{name}_executions": found["executions"],
+            f"{name}_crashes": len(found["crashes"]),
+            f"{name}_longest_ms": found["longest_ms"],
+        }
+    )

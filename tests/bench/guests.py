@@ -22,8 +22,7 @@ from .results import Results
 _HOW = ("request", "poweroff")
 #: What must not happen.
 _WRONG = ("logins_lost", "limits_lost", "accounted_wrongly", "strangers_let_in", "pages_failed")
-_EACH = {**dict.fromkeys(_WRONG, "count"), "download": "Mbit/s", "upload": "Mbit/s",
-         "unaccounted": "s", "outage": "ms"}  # fmt: skip
+_EACH = {**dict.fromkeys(_WRONG, "count"), "download": "Mbit/s", "upload": "Mbit/s", "unaccounted": "s", "outage": "ms"}
 UNITS = {f"{case}_{how}": unit for how in _HOW for case, unit in _EACH.items()}
 #: The addresses of those who log in at the last moment.
 _NUMBERS = range(101, 200)
@@ -65,12 +64,16 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
     download, upload, last = max(guest.mbit(), late.mbit()), guest.mbit(4_000_000, upload=True), guest.records()[-1]
     late.namespace.ip(f"link set lan0 address 02:00:00:00:00:{number:02x}")  # now it is a device that has no login
     figures = {
-        "logins_lost": guest.logins_lost - lost + late.logins_lost, "pages_failed": guest.errors - errors + late.errors,
+        "logins_lost": guest.logins_lost - lost + late.logins_lost,
+        "pages_failed": guest.errors - errors + late.errors,
         "limits_lost": int(download > UNLIMITED_MBIT or upload > 1.5 * UNLIMITED_MBIT),
         "accounted_wrongly": sum(not one.accounted_once() for one in (guest, late)),
-        "strangers_let_in": int(not late.portal()), "download": download, "upload": upload,
-        "unaccounted": last.at - guest.login_at - last.seconds, "outage": outage_ms,
-    }  # fmt: skip
+        "strangers_let_in": int(not late.portal()),
+        "download": download,
+        "upload": upload,
+        "unaccounted": last.at - guest.login_at - last.seconds,
+        "outage": outage_ms,
+    }
     if how == "poweroff":
         machines.power_on(active)
     return figures

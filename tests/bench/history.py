@@ -24,8 +24,15 @@ from tests.web.fake_agent import FakeAgent
 
 from .results import Results
 
-UNITS = {"strip": "ms", "strip_cached": "ms", "strip_size": "kB", "history_page": "ms", "incident_page": "ms",
-         "minute": "ms", "file": "kB"}  # fmt: skip
+UNITS = {
+    "strip": "ms",
+    "strip_cached": "ms",
+    "strip_size": "kB",
+    "history_page": "ms",
+    "incident_page": "ms",
+    "minute": "ms",
+    "file": "kB",
+}
 
 
 def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) -> None:
@@ -33,9 +40,11 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
     if (left := runs - min(map(results.count, cases))) <= 0:
         return
     with (
-        pytest.MonkeyPatch.context() as monkeypatch, in_memory() as root, tempfile.TemporaryDirectory() as state,
+        pytest.MonkeyPatch.context() as monkeypatch,
+        in_memory() as root,
+        tempfile.TemporaryDirectory() as state,
         FakeAgent().listening(Path(state) / "agent.sock") as agent,
-    ):  # fmt: skip
+    ):
         without_real_links(monkeypatch)
         world = World(root)
         world.form()
@@ -59,8 +68,12 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
             pair.run(2)
             figures = {"minute": _ms(partial(pair.run, 1)) / 2}
             pair.record("A", "settings", "info", "Settings were changed.")
-            for case, path in (("strip", "/strip?span=month"), ("strip_cached", "/strip?span=month"),
-                               ("history_page", "?span=month"), ("incident_page", f"/incidents/{link}")):  # fmt: skip
+            for case, path in (
+                ("strip", "/strip?span=month"),
+                ("strip_cached", "/strip?span=month"),
+                ("history_page", "?span=month"),
+                ("incident_page", f"/incidents/{link}"),
+            ):
                 figures[case] = _ms(partial(get, path))
             figures["strip_size"] = len(get("/strip?span=month")) / 1000
             figures["file"] = world.a.service._history.archive.path.stat().st_size / 1000

@@ -25,9 +25,7 @@ EACH = ALIASES // LANS
 
 def aliases() -> list[tuple[str, str]]:
     """Return the aliases with their prefix lengths, and their ports, in the order of the settings."""
-    return [
-        (f"10.{4 + lan}.{at // 250}.{at % 250 + 1}/16", f"lan{lan}") for lan in range(LANS) for at in range(EACH)
-    ]
+    return [(f"10.{4 + lan}.{at // 250}.{at % 250 + 1}/16", f"lan{lan}") for lan in range(LANS) for at in range(EACH)]
 
 
 class WithAliases(Ours):

@@ -28,9 +28,16 @@ from sample_app.machines import APP, Machines
 from .results import Results
 
 UNITS = {
-    "traffic_per_hour": "kB", "failover_shown": "s", "presses_lost": "count", "cpu_no_page": "%", "cpu_50_pages": "%",
-    "firmware_page_no_page": "ms", "firmware_page_50_pages": "ms", "axe_pages": "count", "axe_violations": "count",
-}  # fmt: skip
+    "traffic_per_hour": "kB",
+    "failover_shown": "s",
+    "presses_lost": "count",
+    "cpu_no_page": "%",
+    "cpu_50_pages": "%",
+    "firmware_page_no_page": "ms",
+    "firmware_page_50_pages": "ms",
+    "axe_pages": "count",
+    "axe_violations": "count",
+}
 STATUS = "/network/cluster/"
 #: A page looks more often for so long after it was opened or had news, s.
 SETTLE_S = 15
@@ -47,9 +54,10 @@ class Relay(socketserver.ThreadingTCPServer):
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         with (
-            contextlib.suppress(OSError), selectors.DefaultSelector() as ends,
+            contextlib.suppress(OSError),
+            selectors.DefaultSelector() as ends,
             self.lab.client.socket(socket.AF_INET, socket.SOCK_STREAM) as gateway,
-        ):  # fmt: skip
+        ):
             request.recv(1, socket.MSG_PEEK)  # as a web server in front would: an idle connection holds no worker
             gateway.connect(self.target)
             ends.register(request, selectors.EVENT_READ, (request, gateway))
@@ -116,8 +124,9 @@ def _processor_s(gateway: Gateway) -> float:
     web = gateway.web.pid
     workers = Path(f"/proc/{web}/task/{web}/children").read_text().split()
     assert len(workers) == 2
-    stats = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-             for pid in (web, *workers, gateway.agent.pid)]  # fmt: skip
+    stats = [
+        Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in (web, *workers, gateway.agent.pid)
+    ]
     return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
 

@@ -60,10 +60,17 @@ class Results:
         return {
             "bench": self.bench,
             "cases": [
-                {"case": case, "unit": self.units[case], "n": len(values), "min": min(values),
-                 "median": round(median(values), 3), "max": max(values),
-                 **({"sum": sum(values)} if self.units[case] == "count" else {})}
-                for case in self.units if (values := self.values.get(case))
+                {
+                    "case": case,
+                    "unit": self.units[case],
+                    "n": len(values),
+                    "min": min(values),
+                    "median": round(median(values), 3),
+                    "max": max(values),
+                    **({"sum": sum(values)} if self.units[case] == "count" else {}),
+                }
+                for case in self.units
+                if (values := self.values.get(case))
             ],
             "failures": self.failures,
         }

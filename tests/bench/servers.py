@@ -52,11 +52,13 @@ def two_sides(servers: Sequence[PostgresServer], scope: Scope, tables: str) -> I
 
 def numbered_tables(names: Sequence[str], bulk: Sequence[str] = ()) -> tuple[Scope, str]:
     """Return the scope and the SQL of tables that have a numbered key and a text."""
-    scope = Scope((
-        *(TableScope("public", name, "shared") for name in names),
-        *(TableScope("public", name, "bulk") for name in bulk),
-        TableScope("public", "own", "local"),
-    ))
+    scope = Scope(
+        (
+            *(TableScope("public", name, "shared") for name in names),
+            *(TableScope("public", name, "bulk") for name in bulk),
+            TableScope("public", "own", "local"),
+        )
+    )
     every = (*names, *bulk, "own")
     return scope, "".join(f"CREATE TABLE {name} (id bigserial PRIMARY KEY, v text);" for name in every)
 
@@ -71,9 +73,13 @@ class Bare:
             publisher.execute("SELECT pg_create_logical_replication_slot('bare', 'pgoutput')")
             subscriber.execute(
                 f"CREATE SUBSCRIPTION bare CONNECTION '{a.dsn}' PUBLICATION bare WITH (create_slot = false, "
-                "copy_data = false, synchronous_commit = on)".encode())
-            wait_until(lambda: publisher.execute(
-                "SELECT 1 FROM pg_stat_replication WHERE application_name = 'bare' AND state = 'streaming'").fetchone())
+                "copy_data = false, synchronous_commit = on)".encode()
+            )
+            wait_until(
+                lambda: publisher.execute(
+                    "SELECT 1 FROM pg_stat_replication WHERE application_name = 'bare' AND state = 'streaming'"
+                ).fetchone()
+            )
             publisher.execute("ALTER SYSTEM SET synchronous_standby_names = 'bare'")
             publisher.execute("SELECT pg_reload_conf()")
             wait_until(lambda: publisher.execute("SHOW synchronous_standby_names").fetchone() == ("bare",))

@@ -48,8 +48,9 @@ def _hours(results: Results, cases: Sequence[str], runs: int, prefix: str, arbit
     longest = found["longest"]
     figures = {
         **{name: float(found[name]) for name in ("hours", "seeds", "faults", "violations")},
-        "two_longest": longest["two"] * 1000, "two_parted_longest": longest["two_parted"] * 1000,
-    }  # fmt: skip
+        "two_longest": longest["two"] * 1000,
+        "two_parted_longest": longest["two_parted"] * 1000,
+    }
     results.values.update({prefix + name: [value] for name, value in figures.items() if prefix + name in cases})
     results.failures += found["shrinks"]
     print(found["by_kind"], file=sys.stderr)

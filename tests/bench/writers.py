@@ -43,8 +43,13 @@ class Writers:
     """
 
     def __init__(
-        self, connect: Callable[[], Connection], statement: str, first: int = 0, number: int = 4,
-        psql: Callable[[], tuple[str, list[str]]] | None = None, think_s: float = 0,
+        self,
+        connect: Callable[[], Connection],
+        statement: str,
+        first: int = 0,
+        number: int = 4,
+        psql: Callable[[], tuple[str, list[str]]] | None = None,
+        think_s: float = 0,
     ) -> None:
         self._connect, self._statement, self._think_s = connect, statement.encode(), think_s
         self._over = threading.Event()

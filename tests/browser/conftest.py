@@ -57,16 +57,28 @@ def browser() -> Iterator[Any]:
 def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Return the address of a firmware that is the active gateway of a cluster."""
     state = tmp_path_factory.mktemp("firmware")
-    app = create_app({
-        "FIRMWARE_STATE_DIR": state, "FIRMWARE_NAME": "Gateway A", "FIRMWARE_DEMO_DATE": "2026-05-31",
-        "SQLALCHEMY_DATABASE_URI": f"sqlite:///{state / 'firmware.sqlite'}", "HSMX_CLUSTER_STATE_DIR": str(state),
-    })
+    app = create_app(
+        {
+            "FIRMWARE_STATE_DIR": state,
+            "FIRMWARE_NAME": "Gateway A",
+            "FIRMWARE_DEMO_DATE": "2026-05-31",
+            "SQLALCHEMY_DATABASE_URI": f"sqlite:///{state / 'firmware.sqlite'}",
+            "HSMX_CLUSTER_STATE_DIR": str(state),
+        }
+    )
     agent = FakeAgent()
     agent.form()
     agent.keep(PEER_ID, kept_row(1), kept_row(2))
     agent.verified = compared("public.voucher")
-    agent.files = files(files_tree("asks", asks=300, of=1200, examples=[f"images/{'a_long_name_' * 12}.jpeg"],
-                                   aside=f"/var/lib/hsmx-cluster/files/aside/{'portal' * 20}"))  # fmt: skip
+    agent.files = files(
+        files_tree(
+            "asks",
+            asks=300,
+            of=1200,
+            examples=[f"images/{'a_long_name_' * 12}.jpeg"],
+            aside=f"/var/lib/hsmx-cluster/files/aside/{'portal' * 20}",
+        )
+    )
     with agent.listening(Path(state, "agent.sock")), serving(app) as address:
         yield address
     with app.app_context():
@@ -97,18 +109,33 @@ class FakeBench:
         active = "b" if "a" in self.off else "a"
         gateways = {
             name: {
-                "power": name not in self.off, "agent": "dead" if name in self.off else "running",
+                "power": name not in self.off,
+                "agent": "dead" if name in self.off else "running",
                 "role": "off" if name in self.off else "active" if name == active else "passive",
-                "why": "took over: 5 of 5 probes unanswered", "ready": True, "reasons": [],
-                "alarms": ["The sync cable is cut."], "holds": name == active,
+                "why": "took over: 5 of 5 probes unanswered",
+                "ready": True,
+                "reasons": [],
+                "alarms": ["The sync cable is cut."],
+                "holds": name == active,
             }
             for name in "ab"
         }
-        client = {"columns": "-" * 200 + "9" * 300 + "0003" + "9" * 96, "newest": 1, "column_ms": 50, "ever": True,
-                  "silent_ms": 0}
+        client = {
+            "columns": "-" * 200 + "9" * 300 + "0003" + "9" * 96,
+            "newest": 1,
+            "column_ms": 50,
+            "ever": True,
+            "silent_ms": 0,
+        }
         log = [{"ago_s": 3, "at": 1.0, "text": "Gateway A powered off", "kind": "action", "outage_ms": 57}]
-        return {"formed": self.formed, "forming": False, "gateways": gateways, "pulled": sorted(self.pulled),
-                "client": client, "log": log}
+        return {
+            "formed": self.formed,
+            "forming": False,
+            "gateways": gateways,
+            "pulled": sorted(self.pulled),
+            "client": client,
+            "log": log,
+        }
 
 
 @pytest.fixture

@@ -34,7 +34,8 @@ def chromium(*arguments: str) -> Iterator[Any]:
     with sync_playwright() as runner:
         browser = runner.chromium.launch(
             executable_path=shutil.which("chromium"),
-            args=["--no-sandbox", "--disable-gpu", "--disable-background-networking", *arguments])
+            args=["--no-sandbox", "--disable-gpu", "--disable-background-networking", *arguments],
+        )
         yield browser
         browser.close()
 
@@ -54,18 +55,29 @@ def signed_in(browser: Any, address: str, **options: Any) -> Any:
 
 
 def every_page(
-    states: Collection[str] = SCENES, views: Collection[str] = VIEWS, names: Collection[str] = (), language: str = "en",
+    states: Collection[str] = SCENES,
+    views: Collection[str] = VIEWS,
+    names: Collection[str] = (),
+    language: str = "en",
 ) -> Iterator[tuple[str, Any]]:
     """Yield ``STATE.PAGE.VIEW`` and the open page, for each page that exists in a state."""
     with tempfile.TemporaryDirectory() as folder, chromium() as browser:
-        app = create_app({
-            "FIRMWARE_STATE_DIR": Path(folder), "FIRMWARE_NAME": "gateway-a", "HSMX_CLUSTER_STATE_DIR": folder,
-            "SQLALCHEMY_DATABASE_URI": f"sqlite:///{folder}/firmware.sqlite", "HSMX_CLUSTER_LANGUAGE": language,
-            "HSMX_CLUSTER_DATABASE_URL": "postgresql:///firmware",  # never opened: it makes the pages about data appear
-        })  # fmt: skip
+        app = create_app(
+            {
+                "FIRMWARE_STATE_DIR": Path(folder),
+                "FIRMWARE_NAME": "gateway-a",
+                "HSMX_CLUSTER_STATE_DIR": folder,
+                "SQLALCHEMY_DATABASE_URI": f"sqlite:///{folder}/firmware.sqlite",
+                "HSMX_CLUSTER_LANGUAGE": language,
+                # It is never opened, but makes the pages about data appear.
+                "HSMX_CLUSTER_DATABASE_URL": "postgresql:///firmware",
+            }
+        )
         with serving(app) as address:
-            tabs = {view: signed_in(browser, address, timezone_id=ZONE, bypass_csp=True,
-                                    **VIEWS[view]).new_page() for view in views}  # fmt: skip
+            tabs = {
+                view: signed_in(browser, address, timezone_id=ZONE, bypass_csp=True, **VIEWS[view]).new_page()
+                for view in views
+            }
             for page in tabs.values():
                 page.context.add_cookies([{"name": "hsmx_zone", "value": ZONE, "url": f"{address}/network/cluster/"}])
             wanted = {name: path for name, path in pages(app).items() if not names or name in names}

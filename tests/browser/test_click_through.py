@@ -109,7 +109,7 @@ def form(a: Any, b: Any) -> None:
     ):
         a.fill("#vip0-address", address)
         a.click("button:text('Create the cluster')")
-        a.wait_for_selector(f"#vip0-address-messages:has-text(\"{words}\")")
+        a.wait_for_selector(f'#vip0-address-messages:has-text("{words}")')
         assert a.input_value("#vip0-address") == address
         kept = [a.input_value(f"#{kind}-mine-address") for kind in ENDS]
         assert kept == ["10.99.0.1/24", "10.98.0.1/24", "10.0.0.1/24"]

@@ -20,10 +20,15 @@ from .test_firmware_pages import CLUSTER, logged_in
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[str]:
     """Return the address of a firmware whose other gateway has some ports of the same names."""
-    app = create_app({
-        "FIRMWARE_STATE_DIR": tmp_path, "FIRMWARE_NAME": "Gateway A", "FIRMWARE_DEMO_DATE": "2026-05-31",
-        "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}", "HSMX_CLUSTER_STATE_DIR": str(tmp_path),
-    })
+    app = create_app(
+        {
+            "FIRMWARE_STATE_DIR": tmp_path,
+            "FIRMWARE_NAME": "Gateway A",
+            "FIRMWARE_DEMO_DATE": "2026-05-31",
+            "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}",
+            "HSMX_CLUSTER_STATE_DIR": str(tmp_path),
+        }
+    )
     agent = FakeAgent()
     agent.form()
     agent.ports += [port("wan0", "203.0.113.2/29", "2001:db8:9::2/64"), port("dmz0", "192.0.2.1/28")]

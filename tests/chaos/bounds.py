@@ -132,18 +132,29 @@ PASSIVE = _stated(Fault.PASSIVE)
 #: What is left of two once the last fault is over: they hear each other again.
 _HEALED_MS = stated(Fault.HEALED, SITE).two_s * 1000
 #: What, whatever else of its kind is under way, costs what the worst of it costs alone.
-_APART = frozenset({
-    "kill_services", "kill_files", "kill_web", "freeze_web", "kill_messages", "kill_certificates", "clock_agent",
-    "pull_sync", "pull_backup",
-})
+_APART = frozenset(
+    {
+        "kill_services",
+        "kill_files",
+        "kill_web",
+        "freeze_web",
+        "kill_messages",
+        "kill_certificates",
+        "clock_agent",
+        "pull_sync",
+        "pull_backup",
+    }
+)
 #: Several at once. While they last both gateways may be down; the outage is counted from the end of the last one.
 OVERLAPPING = Bound(
-    50, 3000 * SITE.timing.lease_s + _alone("power_off").none_ms,
+    50,
+    3000 * SITE.timing.lease_s + _alone("power_off").none_ms,
     "two that decide within one heartbeat hold it some milliseconds; who has just started listens first",
 )
 #: An agent is dead, away or stands still, and the other gateway cannot see that its kernel still answers.
 UNATTENDED = Bound(
-    relieved_s(SITE.timing) * 1000 + OVERLAPPING.two_ms, OVERLAPPING.none_ms,
+    relieved_s(SITE.timing) * 1000 + OVERLAPPING.two_ms,
+    OVERLAPPING.none_ms,
     "the kernel of a gateway whose agent is dead ends the lease; on a dead network nobody sees it until then",
 )
 NOTHING = Bound(0, 0, "nothing was done to the pair")
@@ -157,10 +168,13 @@ _DEAD_AGENTS = frozenset({"kill_agent", "freeze_agent", "kill_any", "stop_agent"
 _WITHOUT_POWER = frozenset({"power_off", "reboot", "boot_both", "pause"})
 _EVERY_CABLE = frozenset({"lan", "sync", "backup"})
 #: What may keep the arbiter's answer from a gateway: it is on the guests' network here.
-_UNANSWERED = frozenset({
-    "loss", "starved",
-    *(name for name, kind in KINDS.items() if kind.arbiter or ("lan" in kind.severs and not kind.whole)),
-})
+_UNANSWERED = frozenset(
+    {
+        "loss",
+        "starved",
+        *(name for name, kind in KINDS.items() if kind.arbiter or ("lan" in kind.severs and not kind.whole)),
+    }
+)
 
 
 def bound(

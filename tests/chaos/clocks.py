@@ -32,8 +32,12 @@ def start_with_a_clock_of_its_own(gateway: Gateway, uid: int) -> None:
         return
     step(gateway, uid, 0)
     gateway.started_by[uid] = (
-        "env", f"LD_PRELOAD={found}", f"FAKETIME_TIMESTAMP_FILE={_file(gateway, uid)}", "FAKETIME_CACHE_DURATION=1",
-        "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0",
+        "env",
+        f"LD_PRELOAD={found}",
+        f"FAKETIME_TIMESTAMP_FILE={_file(gateway, uid)}",
+        "FAKETIME_CACHE_DURATION=1",
+        "FAKETIME_DONT_FAKE_MONOTONIC=1",
+        "FAKETIME_FORCE_MONOTONIC_FIX=0",
         PRELOAD,
     )
 

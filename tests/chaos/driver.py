@@ -75,9 +75,7 @@ def _injected(
     """Do and undo each fault at its time; yield each with when that was, and what was struck or refused, at its end."""
     start = time.monotonic()
     numbers = itertools.count()
-    todo: list[tuple[float, int, Planned]] = [
-        (start + fault.after_s, next(numbers), fault) for fault in episode.faults
-    ]
+    todo: list[tuple[float, int, Planned]] = [(start + fault.after_s, next(numbers), fault) for fault in episode.faults]
     heapq.heapify(todo)
     begun: dict[Planned, tuple[float, str, str]] = {}
     while todo:
@@ -109,8 +107,12 @@ class Run:
     """
 
     def __init__(
-        self, seed: int, directory: Path, kinds: Collection[str] = (),
-        told: Callable[[Verdict, Record, float], None] = lambda *_: None, arbiter: ArbiterUse = ArbiterUse.NONE,
+        self,
+        seed: int,
+        directory: Path,
+        kinds: Collection[str] = (),
+        told: Callable[[Verdict, Record, float], None] = lambda *_: None,
+        arbiter: ArbiterUse = ArbiterUse.NONE,
     ) -> None:
         self.seed, self.directory, self._told, self._arbiter = seed, directory, told, arbiter
         self._kinds = kinds or possible(arbiter)

@@ -211,8 +211,10 @@ class Site:
             server_of(gateway).start()
         assert gateway.sshd
         for name, process, start in (
-            ("agent", gateway.agent, gateway.start_agent), ("web", gateway.web, gateway.start_web),
-            ("https", gateway.https, gateway.start_https), ("sshd", gateway.sshd.process, gateway.sshd.start),
+            ("agent", gateway.agent, gateway.start_agent),
+            ("web", gateway.web, gateway.start_web),
+            ("https", gateway.https, gateway.start_https),
+            ("sshd", gateway.sshd.process, gateway.sshd.start),
         ):
             if name in names and (process is None or process.poll() is not None):
                 start()
@@ -343,8 +345,13 @@ def site(disks: bool = True, arbiter: ArbiterUse = ArbiterUse.NONE) -> Iterator[
     with contextlib.ExitStack() as stack:
         stack.callback(clocks.forget)
         lab = stack.enter_context(
-            Lab(sync="switch", backup="switch", app=APP, postgres=True,
-                database_disk_mb=DATABASE_DISK_MB if disks else None)
+            Lab(
+                sync="switch",
+                backup="switch",
+                app=APP,
+                postgres=True,
+                database_disk_mb=DATABASE_DISK_MB if disks else None,
+            )
         )
         for gateway in lab.gateways:
             if disks:

@@ -58,7 +58,8 @@ def draw_run(records: Sequence[Record], heading: str) -> str:
     whole = Record(span for record in records for span in record.spans)
     remarks = [
         ("broken", f"BROKEN {each.invariant} in {title(record)}: {each.text}")
-        for record in records for each in judge(record).violations
+        for record in records
+        for each in judge(record).violations
     ] or [("fine", f"Every invariant held in {len(records)} episodes.")]
     start, end = min(span.start for span in whole.spans), max(span.end for span in whole.spans)
     return _picture(whole, heading, remarks, start, end, _RUN_SCALE)
@@ -76,10 +77,14 @@ def _picture(
     def x(at: float) -> float:
         return _LEFT + (min(max(at, start), end) - start) * scale
 
-    parts = [f'<rect class="page" width="{_LEFT + width + 20:.0f}" height="{bottom + 34}"/>',
-             f'<text class="title" x="8" y="20">{escape(heading)}</text>']
-    parts += [f'<text class="{kind}" x="8" y="{38 + 17 * number}">{escape(text)}</text>'
-              for number, (kind, text) in enumerate(remarks)]
+    parts = [
+        f'<rect class="page" width="{_LEFT + width + 20:.0f}" height="{bottom + 34}"/>',
+        f'<text class="title" x="8" y="20">{escape(heading)}</text>',
+    ]
+    parts += [
+        f'<text class="{kind}" x="8" y="{38 + 17 * number}">{escape(text)}</text>'
+        for number, (kind, text) in enumerate(remarks)
+    ]
     for number, (name, _, _) in enumerate(rows):
         y = top + _ROW * number
         if number % 2 == 0:
@@ -95,16 +100,22 @@ def _picture(
     for two in _both_held(record):
         left, right = x(two.start), x(two.end)
         told = f"two gateways have {escape(two.what)} for {two.ms:.1f} ms"
-        parts.append(f'<rect class="two" x="{left:.1f}" y="{top}" width="{max(right - left, 1.5):.1f}" '
-                     f'height="{bottom - top}"><title>{told}</title></rect>')
-    return "\n".join([
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{_LEFT + width + 20:.0f}" height="{bottom + 34}" role="img" '
-        f'aria-label="{escape(heading, quote=True)}">',
-        f"<style>{_STYLE}</style>",
-        '<defs><pattern id="hatched" width="6" height="6" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">'
-        '<line class="line" x1="0" y1="0" x2="0" y2="6" stroke-width="2"/></pattern></defs>',
-        *parts, "</svg>\n",
-    ])
+        parts.append(
+            f'<rect class="two" x="{left:.1f}" y="{top}" width="{max(right - left, 1.5):.1f}" '
+            f'height="{bottom - top}"><title>{told}</title></rect>'
+        )
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{_LEFT + width + 20:.0f}" height="{bottom + 34}" '
+            f'role="img" aria-label="{escape(heading, quote=True)}">',
+            f"<style>{_STYLE}</style>",
+            '<defs><pattern id="hatched" width="6" height="6" patternUnits="userSpaceOnUse" '
+            'patternTransform="rotate(45)">'
+            '<line class="line" x1="0" y1="0" x2="0" y2="6" stroke-width="2"/></pattern></defs>',
+            *parts,
+            "</svg>\n",
+        ]
+    )
 
 
 def _rows(record: Record) -> Iterator[tuple[str, str, list[Span]]]:
@@ -138,9 +149,7 @@ def _apart(spans: Sequence[Span]) -> list[list[Span]]:
     return rows or [[]]
 
 
-def _bar(
-    span: Span, kind: str, left: float, right: float, y: int, start: float, written: float
-) -> tuple[str, float]:
+def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float, written: float) -> tuple[str, float]:
     """Return a span's bar, and how far to the right its row has text now.
 
     :param written: how far it had.

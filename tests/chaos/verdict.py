@@ -89,34 +89,45 @@ def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
     converged_s = worked.ms / 1000 if worked is not None and worked.what == "in order" else None
     violations = [*_term(record, earlier or {})]
     if two_ms > allowed.two_ms:
-        violations.append(Violation(
-            "two_holders", f"two gateways had an address for {two_ms:.1f} ms, bound {allowed.two_ms:.0f}: {allowed.why}"
-        ))
+        violations.append(
+            Violation(
+                "two_holders",
+                f"two gateways had an address for {two_ms:.1f} ms, bound {allowed.two_ms:.0f}: {allowed.why}",
+            )
+        )
     if left_ms > healed_ms(kinds):
-        violations.append(Violation(
-            "two_holders", f"two gateways had an address for {left_ms:.1f} ms after the end of the last fault, bound "
-            f"{healed_ms(kinds):.0f}: they hear each other again"
-        ))
+        violations.append(
+            Violation(
+                "two_holders",
+                f"two gateways had an address for {left_ms:.1f} ms after the end of the last fault, bound "
+                f"{healed_ms(kinds):.0f}: they hear each other again",
+            )
+        )
     violations += [*_deaf_to_signals(faults), *_served_twice(record, allowed)]
     if moves_nothing(kinds, at_active):
         violations += _moved(record, allowed)
     if none_ms > allowed.none_ms:
-        violations.append(Violation(
-            "none", f"no gateway answered for {none_ms:.0f} ms, bound {allowed.none_ms:.0f}: {allowed.why}"
-        ))
+        violations.append(
+            Violation("none", f"no gateway answered for {none_ms:.0f} ms, bound {allowed.none_ms:.0f}: {allowed.why}")
+        )
     if no_write_ms > allowed.no_write_ms:
-        violations.append(Violation(
-            "no_write", f"nobody could write for {no_write_ms:.0f} ms, bound {allowed.no_write_ms:.0f}: {allowed.why}"
-        ))
+        violations.append(
+            Violation(
+                "no_write",
+                f"nobody could write for {no_write_ms:.0f} ms, bound {allowed.no_write_ms:.0f}: {allowed.why}",
+            )
+        )
     if lost:
-        violations.append(Violation(
-            "lost_acknowledged", f"{lost} acknowledged writes are neither on the active gateway nor kept aside"
-        ))
+        violations.append(
+            Violation(
+                "lost_acknowledged", f"{lost} acknowledged writes are neither on the active gateway nor kept aside"
+            )
+        )
     if converged_s is None or converged_s > CONVERGED_WITHIN_S:
         why = worked.more.get("why", "") if worked is not None else "nobody looked"
-        violations.append(Violation(
-            "unconverged", f"not in order {CONVERGED_WITHIN_S:.0f} s after the end of the last fault: {why}"
-        ))
+        violations.append(
+            Violation("unconverged", f"not in order {CONVERGED_WITHIN_S:.0f} s after the end of the last fault: {why}")
+        )
     several = "parted" if math.isinf(allowed.two_ms) else "overlapping"
     case = kinds[0] if len(kinds) == 1 else several if kinds else "nothing"
     if stalled:
@@ -131,8 +142,12 @@ def _refused(fault: Span) -> str:
 def _stalled(record: Record) -> bool:
     """Return whether a gateway remembered before the first fault that the other one had stood still, or did not say."""
     first = min((fault.start for fault in record.of(FAULT)), default=record.episode.end)
-    said = [span.more.get("patience_ms") for gateway in GATEWAYS
-            for span in record.of(lane(ROLE, gateway)) if span.start <= first]
+    said = [
+        span.more.get("patience_ms")
+        for gateway in GATEWAYS
+        for span in record.of(lane(ROLE, gateway))
+        if span.start <= first
+    ]
     return not said or any(one is None or one > 0 for one in said)
 
 
@@ -142,15 +157,18 @@ def _deaf_to_signals(faults: list[Span]) -> list[Violation]:
     return [
         Violation("did_not_stop", f"{fault.what}: the agent of {fault.more.get('gateway')} did not end when asked")
         for fault in faults
-        if _refused(fault).startswith("not done") and "'cluster', 'agent']' timed out" in _refused(fault)
+        if _refused(fault).startswith("not done")
+        and "'cluster', 'agent']' timed out" in _refused(fault)
         and fault.more.get("gateway") not in frozen
     ]
 
 
 def _both_started(record: Record, since: float) -> float:
     """Return when both agents answered after that moment."""
-    answers = [[span.start for span in record.of(lane(ROLE, each)) if span.end > since and span.what != "unreachable"]
-               for each in GATEWAYS]
+    answers = [
+        [span.start for span in record.of(lane(ROLE, each)) if span.end > since and span.what != "unreachable"]
+        for each in GATEWAYS
+    ]
     return max((min(starts, default=since) for starts in answers), default=since)
 
 
@@ -175,9 +193,14 @@ def _two_ms(record: Record, since: float = float("-inf")) -> float:
     :param since: only what of it was after this moment.
     """
     here, there = (
-        {address: [Interval(max(span.start, since), span.end) for span in record.of(lane(HELD, gateway), address)
-                   if span.end > since]
-         for address in {span.what for span in record.of(lane(HELD, gateway))}}
+        {
+            address: [
+                Interval(max(span.start, since), span.end)
+                for span in record.of(lane(HELD, gateway), address)
+                if span.end > since
+            ]
+            for address in {span.what for span in record.of(lane(HELD, gateway))}
+        }
         for gateway in GATEWAYS
     )
     held = [overlap_ms(spans, there.get(address, ())) for address, spans in here.items()]
@@ -208,8 +231,10 @@ def _unheld(record: Record) -> Iterator[Interval]:
 
 def highest_terms(record: Record) -> dict[str, int]:
     """Return the highest term of each gateway in an episode."""
-    return {gateway: max((int(span.more["term"]) for span in record.of(lane(ROLE, gateway), "active")), default=0)
-            for gateway in GATEWAYS}
+    return {
+        gateway: max((int(span.more["term"]) for span in record.of(lane(ROLE, gateway), "active")), default=0)
+        for gateway in GATEWAYS
+    }
 
 
 def _term(record: Record, earlier: Mapping[str, int]) -> list[Violation]:

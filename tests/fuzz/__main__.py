@@ -92,10 +92,13 @@ class _Session:
     def save(self) -> None:
         """Write down how far it is."""
         found: dict[str, Any] = {
-            "target": self.target.name, "seconds": round(time.monotonic() - self._began, 1),
-            "executions": self.runner.executions, "taken": self.runner.taken, "crashes": self._crashes,
+            "target": self.target.name,
+            "seconds": round(time.monotonic() - self._began, 1),
+            "executions": self.runner.executions,
+            "taken": self.runner.taken,
+            "crashes": self._crashes,
             "grown_mb": round(_memory_mb() - self._start_mb, 1),
-        }  # fmt: skip
+        }
         part = self._report.with_suffix(".part")
         part.write_text(json.dumps(found, indent=2) + "\n")
         part.replace(self._report)
@@ -125,10 +128,15 @@ def main() -> None:
         return bytes(atheris.Mutate(data, longest))
 
     arguments = [
-        sys.argv[0], str(learned), f"-max_len={target.longest}", f"-rss_limit_mb={MAX_MB}", "-timeout=30",
-        *([f"-dict={directory / 'words'}"] if target.words else []), f"-artifact_prefix={directory}/",
+        sys.argv[0],
+        str(learned),
+        f"-max_len={target.longest}",
+        f"-rss_limit_mb={MAX_MB}",
+        "-timeout=30",
+        *([f"-dict={directory / 'words'}"] if target.words else []),
+        f"-artifact_prefix={directory}/",
         *([f"-seed={options.seed}"] if options.seed else []),
-    ]  # fmt: skip
+    ]
     atheris.Setup(arguments, session.one, custom_mutator=mutate, internal_libfuzzer=True)
     atheris.Fuzz()
 

@@ -111,8 +111,11 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
     report = tmp_path / "report.json"
     done = subprocess.run(
         [sys.executable, "-m", "tests.fuzz", name, "--seconds", "1", "--seed", "1", "--report", report],
-        cwd=REPOSITORY, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, capture_output=True, text=True,
-    )  # fmt: skip
+        cwd=REPOSITORY,
+        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
+        capture_output=True,
+        text=True,
+    )
     assert done.returncode == 0, done.stderr[-2000:]
     told = json.loads(report.read_text())
     assert told["executions"] > 10 and told["crashes"] == {}

@@ -11,15 +11,19 @@ from sample_app.lab import Gateway
 
 #: By type, as the coverage page writes it: another value than the one that is there.
 ANOTHER = {
-    "INTEGER": "coalesce({}, 0) + 1", "BIGINT": "{} + 1", "BOOLEAN": "NOT {}", "TEXT": "{} || 'x'",
+    "INTEGER": "coalesce({}, 0) + 1",
+    "BIGINT": "{} + 1",
+    "BOOLEAN": "NOT {}",
+    "TEXT": "{} || 'x'",
     "TIMESTAMP WITHOUT TIME ZONE": "coalesce({}, now()) + interval '1 day'",
-}  # fmt: skip
+}
 #: Fields that refer to other rows.
 ANOTHER_REFERENCE = {
     "charge.building": "'Annex'",
     "charge.number": "(SELECT max(room.number) FROM room WHERE room.number <> charge.number)",
-    "guest.access_point_id":
-        "(SELECT max(one.id) FROM access_point one WHERE one.id IS DISTINCT FROM guest.access_point_id)",
+    "guest.access_point_id": (
+        "(SELECT max(one.id) FROM access_point one WHERE one.id IS DISTINCT FROM guest.access_point_id)"
+    ),
 }
 
 
@@ -46,8 +50,10 @@ class Field:
         width = re.fullmatch(r"VARCHAR\((\d+)\)", self._type)
         another = f"left('y' || coalesce({{}}, ''), {width[1]})" if width else ANOTHER.get(self._type, "")
         another = ANOTHER_REFERENCE.get(f"{self.table}.{self.name}", another)
-        query = sql.SQL("UPDATE {table} SET {name} = " + another.replace("{}", "{name}") + " WHERE ({key}) = "
-                        "(SELECT {key} FROM {table} WHERE {where} ORDER BY {key} LIMIT 1)")  # fmt: skip
+        query = sql.SQL(
+            "UPDATE {table} SET {name} = " + another.replace("{}", "{name}") + " WHERE ({key}) = "
+            "(SELECT {key} FROM {table} WHERE {where} ORDER BY {key} LIMIT 1)"
+        )
         table, where, key = self._row()
         before = self.read(gateway)
         with gateway.postgres_in_place().connect(user="hsmx") as connection:
@@ -83,6 +89,11 @@ def fields(gateway: Gateway) -> list[Field]:
 
 def _primary_key(gateway: Gateway, table: str) -> list[str]:
     with gateway.postgres_in_place().connect() as connection:
-        return [name for (name,) in connection.execute(
-            "SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY(indkey) "
-            "WHERE indisprimary AND indrelid = %s::regclass", (table,)).fetchall()]  # fmt: skip
+        return [
+            name
+            for (name,) in connection.execute(
+                "SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY(indkey) "
+                "WHERE indisprimary AND indrelid = %s::regclass",
+                (table,),
+            ).fetchall()
+        ]

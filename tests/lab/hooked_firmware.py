@@ -36,7 +36,6 @@ def register(cluster: HSMXCluster) -> None:
     def python_last(change: RoleChange) -> None:
         note(change)
 
-
     directory, name = Path(os.environ["LAB_RECORD"]).parent, os.environ["HSMX_CLUSTER_NODE_NAME"]
     command = ["/usr/bin/test", "!", "-e", str(directory / f"broken-{name}")]
     cluster.health_check("card", command, every_s=0.3, moves_role=True)

@@ -33,8 +33,13 @@ def hotel(
 ) -> Iterator[Lab]:
     """A formed pair with the firmware on it; the parameters are :class:`Lab`'s."""
     with Lab(
-        sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True,
-        database_disk_mb=database_disk_mb, lans=lans, more=more,
+        sync="switch",
+        backup="switch",
+        app="sample_app.firmware.app:create_app",
+        postgres=True,
+        database_disk_mb=database_disk_mb,
+        lans=lans,
+        more=more,
     ) as lab:
         lab.start()
         for gateway in lab.gateways:  # The firmware makes its tables at the first request.

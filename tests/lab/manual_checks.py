@@ -61,9 +61,13 @@ def let_in(pair: Pair, protocol: str, port: int, links: tuple[str, ...]) -> None
 @contextlib.contextmanager
 def shut(gateway: Gateway, interface: str, match: str) -> Iterator[None]:
     """Refuse packets to a port of a gateway for a while."""
-    gateway.namespace.run("nft", (
-        "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
-        f"add rule inet shut i iifname {interface} {match} reject with icmpx admin-prohibited"))
+    gateway.namespace.run(
+        "nft",
+        (
+            "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
+            f"add rule inet shut i iifname {interface} {match} reject with icmpx admin-prohibited"
+        ),
+    )
     try:
         yield
     finally:
@@ -75,8 +79,9 @@ def missed(pair: Pair, interface: str, match: str, port: str) -> None:
     active, passive = pair.both()
     words = f"{name(active)} cannot reach {name(passive)} at {address(passive, interface)}, {port}"
     if "udp" in match:
-        words = (f"Heartbeats from {name(active)} to {name(passive)} do not arrive at {address(passive, interface)}, "
-                 f"{port}")  # fmt: skip
+        words = (
+            f"Heartbeats from {name(active)} to {name(passive)} do not arrive at {address(passive, interface)}, {port}"
+        )
     with shut(passive, interface, match):
         for gateway in (active, passive):
             wait_until(lambda: words in pair.check(gateway), lambda: pair.check(gateway))  # noqa: B023
@@ -102,9 +107,7 @@ def backups(gateway: Gateway) -> set[str]:
     return {path.name for path in Path(gateway.environment["FIRMWARE_STATE_DIR"], "backups").glob("*")}
 
 
-def keeps_its_own(
-    pair: Pair, path: str, table: str, typed: Sequence[dict[str, str]], button: str = "Save"
-) -> None:
+def keeps_its_own(pair: Pair, path: str, table: str, typed: Sequence[dict[str, str]], button: str = "Save") -> None:
     """Change a page on the active and on the passive gateway; demand that neither change comes to the other one.
 
     :param typed: by field what is entered, on the active and on the passive gateway.

@@ -92,8 +92,11 @@ class Pair:
 
     def join(self, gateway: Gateway, code: str) -> Page:
         """Let a gateway join the other one with a code; return the answer, whatever it is."""
-        ends = {f"{kind}_{part}": value for kind, port in ENDS.items()
-                for part, value in (("port", port), ("address", gateway.address(port)))}  # fmt: skip
+        ends = {
+            f"{kind}_{part}": value
+            for kind, port in ENDS.items()
+            for part, value in (("port", port), ("address", gateway.address(port)))
+        }
         page = self.open(gateway).follow("Join a cluster")
         return page.press("Join the cluster", address=address(self.lab.other(gateway), "sync0"), code=code, **ends)
 
@@ -176,8 +179,11 @@ def _create_with(pair: Pair, look: Callable[[Page], None]) -> None:
 
 
 def _create(pair: Pair, page: Page) -> Page:
-    ends = {f"{kind}_mine_{part}": value for kind, port in ENDS.items()
-            for part, value in (("port", port), ("address", pair.lab.a.address(port)))}  # fmt: skip
+    ends = {
+        f"{kind}_mine_{part}": value
+        for kind, port in ENDS.items()
+        for part, value in (("port", port), ("address", pair.lab.a.address(port)))
+    }
     typed = {"vip0_address": f"{VIRTUAL_IP}/24", "vip0_port": "lan0", "heartbeat_ms": "100", "boot_hold_s": "1"}
     return page.press("Create the cluster", **typed, **ends)
 

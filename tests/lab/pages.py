@@ -111,15 +111,20 @@ class Page(Element):
         :param typed: by field name with ``_`` for ``-``; a tick is True or False.
         """
         found = [
-            (form, each) for form in self.all("form") for each in self.all("button")
-            if button == (each["aria-label"] or each.text) and _form in (each["formaction"] or form["action"])
+            (form, each)
+            for form in self.all("form")
+            for each in self.all("button")
+            if button == (each["aria-label"] or each.text)
+            and _form in (each["formaction"] or form["action"])
             and (each["form"] == form["id"] if each["form"] else form in each.above())
-        ]  # fmt: skip
+        ]
         assert found, f"no button {button!r} on {self.url}: {self.text}"
         form, pressed = found[0]
         fields = [each for each in form.all("input", "textarea", "select") if each["name"] and not _disabled(each)]
-        wanted = {next((f["name"] for f in fields if f["name"].replace("-", "_") == name), name): value
-                  for name, value in typed.items()}  # fmt: skip
+        wanted = {
+            next((f["name"] for f in fields if f["name"].replace("-", "_") == name), name): value
+            for name, value in typed.items()
+        }
         assert set(wanted) <= {each["name"] for each in fields}, f"{wanted} are not all on {self.url}: {self.text}"
         sent = []
         for each in fields:

@@ -27,9 +27,13 @@ SETTINGS = Settings(
     "c" * 32,
     (Node(A, "gateway-a"), Node(B, "gateway-b")),
     (VirtualIP(ip_interface("10.0.0.100/24"), "lan0"),),
-    (Link("sync", {A: LinkEnd("sync0", ip_interface("10.99.0.1/24")),
-                   B: LinkEnd("sync0", ip_interface("10.99.0.2/24"))}),),
-)  # fmt: skip
+    (
+        Link(
+            "sync",
+            {A: LinkEnd("sync0", ip_interface("10.99.0.1/24")), B: LinkEnd("sync0", ip_interface("10.99.0.2/24"))},
+        ),
+    ),
+)
 
 
 class Ledger:

@@ -124,6 +124,7 @@ def test_killed_agent(lab: Lab, watch: AddressWatch) -> None:
 @contextmanager
 def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
     """Let addresses be leased for longer than a busy machine takes to start an agent."""
+
     def change(seconds: int) -> None:
         found = lab.a.call("settings")
         settings = {**found["settings"], "advanced": {**found["settings"]["advanced"], "lease_s": seconds}}
@@ -389,8 +390,9 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         wire.close()
     refused = {
         key: after["counters"][key] - before["counters"].get(key, 0)
-        for key in after["counters"] if key.startswith("refused_")
-    }  # fmt: skip
+        for key in after["counters"]
+        if key.startswith("refused_")
+    }
     print(f"{sent} hostile datagrams sent, refused {refused}, memory grew by {grown_kb} KB")
     accepted = after["counters"]["received"] - before["counters"]["received"]
     assert accepted <= lab.a.call("status")["counters"]["sent"] - genuine_before

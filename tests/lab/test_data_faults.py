@@ -199,8 +199,10 @@ def test_a_database_that_was_put_back_to_an_earlier_state(lab: Lab, active: Gate
         subprocess.run(f"rm -rf {data}/* && cp -a {saved}/. {data}", shell=True, check=True)
         lab.faults.power_on(restored)
         restored.wait_until_ready()
-        wait_until(lambda: bool(rejoined(restored)),
-                   lambda: f"{restored.call('status')['data']}\n{restored.log('agent')[-2500:]}")
+        wait_until(
+            lambda: bool(rejoined(restored)),
+            lambda: f"{restored.call('status')['data']}\n{restored.log('agent')[-2500:]}",
+        )
         wait_until(lambda: synchronous(other))
     assert any("went back in time" in reason for reason in rejoined(restored)["reasons"]), rejoined(restored)
     assert nothing_lost(writers, lab) is other

@@ -25,7 +25,10 @@ from sample_app.machines import APP, Machines
 def test_the_tour_holds_and_prints_json_only() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],
-        cwd=REPOSITORY, capture_output=True, text=True, timeout=600,
+        cwd=REPOSITORY,
+        capture_output=True,
+        text=True,
+        timeout=600,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     steps = json.loads(done.stdout)["steps"]
@@ -72,8 +75,10 @@ def test_power_off_and_repair_are_seen_and_told(bench: Bench) -> None:
     assert seen["gateways"]["a"]["role"] == "off"
     assert not seen["gateways"]["a"]["holds"]
     # The client's answers arrive a moment after the address: the line is told when the silence has ended.
-    wait(bench, lambda seen: any(entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0
-                                 for entry in seen["log"]))
+    wait(
+        bench,
+        lambda seen: any(entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0 for entry in seen["log"]),
+    )
     wait(bench, lambda seen: seen["client"]["silent_ms"] == 0)
     with pytest.raises(Refused, match="Switch it on first"):
         bench.act("freeze", "a")
@@ -97,10 +102,18 @@ def test_cables_and_agents_obey(bench: Bench) -> None:
     wait(bench, lambda seen: seen["gateways"]["b"]["role"] == "passive")
 
 
-@pytest.mark.parametrize("asked", [
-    ("explode", "a"), ("power_off", "c"), ("pull", "a", "power"), ("pull", "a"), ("power_on", "a"), ("start", "a"),
-    ("form",),
-])
+@pytest.mark.parametrize(
+    "asked",
+    [
+        ("explode", "a"),
+        ("power_off", "c"),
+        ("pull", "a", "power"),
+        ("pull", "a"),
+        ("power_on", "a"),
+        ("start", "a"),
+        ("form",),
+    ],
+)
 def test_nonsense_is_refused(bench: Bench, asked: tuple[str, ...]) -> None:
     with pytest.raises(Refused):
         bench.act(*asked)

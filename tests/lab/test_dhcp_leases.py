@@ -36,8 +36,14 @@ def declare(gateway: Gateway, server: str, config: Path) -> None:
     gateway.declare_files(leases=["*.pid"])
     if server == "kea":
         text = block("json").replace("/var/lib/kea", leases)
-        run = ["/usr/bin/env", f"KEA_PIDFILE_DIR={leases}", "KEA_LOCKFILE_DIR=none", "/usr/sbin/kea-dhcp4", "-c",
-               str(config)]  # fmt: skip
+        run = [
+            "/usr/bin/env",
+            f"KEA_PIDFILE_DIR={leases}",
+            "KEA_LOCKFILE_DIR=none",
+            "/usr/sbin/kea-dhcp4",
+            "-c",
+            str(config),
+        ]
     else:
         text = block("text").replace("/srv/firmware/leases", leases)
         run = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--pid-file=", f"--conf-file={config}"]
@@ -49,9 +55,12 @@ def ask(lab: Lab, mac: str, kind: int, *options: tuple[str, str]) -> tuple[int, 
     """Send a guest's message. Return the answer's type and address, or None after 4 s: dnsmasq pings for 3 s."""
     hardware = bytes.fromhex(mac.replace(":", ""))
     frame = (
-        Ether(src=mac, dst="ff:ff:ff:ff:ff:ff") / IP(src="0.0.0.0", dst="255.255.255.255") / UDP(sport=68, dport=67)
-        / BOOTP(chaddr=hardware, xid=kind, flags="B") / DHCP(options=[("message-type", kind), *options, "end"])
-    )  # fmt: skip
+        Ether(src=mac, dst="ff:ff:ff:ff:ff:ff")
+        / IP(src="0.0.0.0", dst="255.255.255.255")
+        / UDP(sport=68, dport=67)
+        / BOOTP(chaddr=hardware, xid=kind, flags="B")
+        / DHCP(options=[("message-type", kind), *options, "end"])
+    )
     with lab.client.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire, suppress(TimeoutError):
         with lab.client.entered():
             wire.bind(("lan1", 0x0800))

@@ -30,8 +30,11 @@ table inet filter {
 }
 """
 TCP, UDP = (22, 80, 443, 873, 5432), (5555, 3780)
-NEEDED = {"5.2.02": {80, 873, 5432, 5555, 3780}, "5.2.03": {80, 22, 5432, 5555, 3780},
-          "mixed": {80, 22, 873, 5432, 5555, 3780}}  # fmt: skip
+NEEDED = {
+    "5.2.02": {80, 873, 5432, 5555, 3780},
+    "5.2.03": {80, 22, 5432, 5555, 3780},
+    "mixed": {80, 22, 873, 5432, 5555, 3780},
+}
 FIRMWARES = {"5.2.02": ["5.2.02", "5.2.02"], "5.2.03": ["5.2.03", "5.2.03"], "mixed": ["5.2.02", "5.2.03"]}
 
 
@@ -94,8 +97,12 @@ def bare() -> Iterator[tuple[Lab, Listening]]:
 @pytest.mark.parametrize("version", FIRMWARES)
 def test_the_peer_is_let_in_and_a_stranger_is_not(bare: tuple[Lab, Listening], version: str) -> None:
     lab, b = bare
-    peers = [Peer(ip_address("10.99.0.1"), "sync"), Peer(ip_address("fd00:99::1"), "sync"),
-             Peer(ip_address("10.98.0.1"), "backup"), Peer(ip_address("10.0.0.1"), "service")]  # fmt: skip
+    peers = [
+        Peer(ip_address("10.99.0.1"), "sync"),
+        Peer(ip_address("fd00:99::1"), "sync"),
+        Peer(ip_address("10.98.0.1"), "backup"),
+        Peer(ip_address("10.0.0.1"), "service"),
+    ]
     text = nftables(rules(services(FIRMWARES[version], connections=True), peers))
     lab.b.namespace.run("nft", "flush", "ruleset")
     lab.b.namespace.run("nft", "-f", "-", stdin=CLOSED + text)
@@ -170,23 +177,30 @@ def sells(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
 @needs_postgres
 def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
     wait_for_roles(pair)
-    shut = ("add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
-            'add rule inet shut i iifname "sync0" tcp dport 5432 reject with tcp reset')  # fmt: skip
+    shut = (
+        "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
+        'add rule inet shut i iifname "sync0" tcp dport 5432 reject with tcp reset'
+    )
     pair.b.namespace.run("nft", shut)
     try:
         seen = {gateway.name: closed(gateway) for gateway in pair.gateways}
     finally:
         pair.b.namespace.run("nft", "delete", "table", "inet", "shut")
-    expected = ["Gateway A cannot reach Gateway B at 10.99.0.2, TCP port 5432 (database), over the sync link: "
-                "connection refused."]  # fmt: skip
+    expected = [
+        "Gateway A cannot reach Gateway B at 10.99.0.2, TCP port 5432 (database), over the sync link: "
+        "connection refused."
+    ]
     assert seen == {"a": expected, "b": expected}
 
 
 @needs_postgres
 def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
     assert pair.a.call("firewall")["findings"] == []
-    pair.a.namespace.run("nft", "add table inet wide; add chain inet wide i { type filter hook input priority 0; };"
-                                "add rule inet wide i ip saddr 10.99.0.0/24 tcp dport 22 accept")
+    pair.a.namespace.run(
+        "nft",
+        "add table inet wide; add chain inet wide i { type filter hook input priority 0; };"
+        "add rule inet wide i ip saddr 10.99.0.0/24 tcp dport 22 accept",
+    )
     try:
         (found,) = pair.a.call("firewall")["findings"]
     finally:
@@ -209,4 +223,3 @@ def test_our_own_table_comes_back_and_goes_with_the_cluster(pair: Lab) -> None:
     passive.call("leave")
     assert not table(passive, TABLE)
     wait_until(lambda: not table(active, TABLE))
-

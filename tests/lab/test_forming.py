@@ -65,9 +65,10 @@ def test_leaving_and_joining_again(lab: Lab) -> None:
         lab.b.call("join", address=address, code=WRONG_CODE, ends=ends)
 
     lab.a.namespace.run(
-        "nft", "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
+        "nft",
+        "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"
         "add rule inet shut i udp dport 5555 drop",
-    )  # fmt: skip
+    )
     with pytest.raises(ChecksFailed) as failed:
         lab.b.call("join", address=address, code=code, ends=ends)
     lab.a.namespace.run("nft", "delete table inet shut")

@@ -42,9 +42,12 @@ def create(lab: Lab) -> str:
         {"kind": kind, "ends": {"self": end(lab.a, port)}} for kind, port in (("sync", "sync0"), ("backup", "backup0"))
     ]
     settings = {
-        "cluster_id": "", "nodes": [{"node_id": "self", "name": ""}], "links": links, "advanced": {},
+        "cluster_id": "",
+        "nodes": [{"node_id": "self", "name": ""}],
+        "links": links,
+        "advanced": {},
         "virtual_ips": [{"address": f"{lab.virtual_ip}/24", "port": "lan0"}],
-    }  # fmt: skip
+    }
     return str(lab.a.call("create", settings=settings)["code"])
 
 
@@ -99,8 +102,10 @@ def test_what_does_not_fit_is_refused_and_what_fits_is_formed(lab: Lab) -> None:
     for gateway, other in ((lab.a, lab.b), (lab.b, lab.a)):
         gateway.namespace.run("nft", "add", "table", "inet", "closed")
         gateway.namespace.run(
-            "nft", "add chain inet closed input { type filter hook input priority 0; }; "
-            "add rule inet closed input iif sync0 tcp dport 5432 reject with tcp reset")
+            "nft",
+            "add chain inet closed input { type filter hook input priority 0; }; "
+            "add rule inet closed input iif sync0 tcp dport 5432 reject with tcp reset",
+        )
         try:
             found = refused(lab, code)
         finally:

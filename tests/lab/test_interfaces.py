@@ -36,8 +36,11 @@ def lab() -> Iterator[Lab]:
 def kernel(gateway: Gateway, port: str = "lan1") -> list[str]:
     """Return the permanent addresses that a kernel has on a port, sorted."""
     shown = json.loads(gateway.namespace.run("ip", "-j", "addr", "show", "dev", port))
-    return sorted(f"{one['local']}/{one['prefixlen']}" for one in shown[0]["addr_info"]
-                  if one["scope"] == "global" and one["valid_life_time"] == 2**32 - 1)
+    return sorted(
+        f"{one['local']}/{one['prefixlen']}"
+        for one in shown[0]["addr_info"]
+        if one["scope"] == "global" and one["valid_life_time"] == 2**32 - 1
+    )
 
 
 def node(gateway: Gateway) -> str:
@@ -61,7 +64,8 @@ def test_one_gateway_sets_the_other_ones_and_reads_its_kernel(lab: Lab) -> None:
     assert kernel(lab.a) == [BOOT["a"]], "never copied onto the other one"
     told = lab.a.cli("network", "interfaces")
     assert [(one["gateway"], one["present"], one["ok"]) for one in told["read_back"]] == [
-        ("gateway-b", [WAN, WAN6], True)]
+        ("gateway-b", [WAN, WAN6], True)
+    ]
     assert "default via 10.0.0.254" in lab.b.namespace.run("ip", "route")
 
 
@@ -86,8 +90,12 @@ def test_the_new_one_comes_before_the_old_one_goes_and_routes_stay(lab: Lab) -> 
         finally:
             monitor.kill()
             monitor.wait()
-    seen = [("gone" if line.startswith("Deleted") else "set", address)
-            for line in log.read_text().splitlines() for address in (LATER, WAN) if address in line]
+    seen = [
+        ("gone" if line.startswith("Deleted") else "set", address)
+        for line in log.read_text().splitlines()
+        for address in (LATER, WAN)
+        if address in line
+    ]
     assert ("gone", LATER) not in seen and seen.index(("set", LATER)) < seen.index(("gone", WAN)), seen
     assert kernel(lab.b) == sorted([LATER, LATER6, "192.0.2.77/24"]), "what it neither set nor replaced is left alone"
     assert f"{ROUTE} via {ROUTER} dev lan1" in lab.b.namespace.run("ip", "route")
@@ -118,8 +126,9 @@ def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) ->
         sweeper.wait_for_replies(0)
         at = time.monotonic()
         assert propose(active, *wanted, links=links)["delivered"]
-        assert within(10, lambda: all(
-            path["state"] == "up" for each in lab.gateways for path in each.call("status")["paths"]))
+        assert within(
+            10, lambda: all(path["state"] == "up" for each in lab.gateways for path in each.call("status")["paths"])
+        )
         sweeper.wait_for_replies(time.monotonic())
         assert max(sweeper.outages_ms(at).values()) < 1000, "well within a lease"
     assert kernel(active, "lan0") == ["10.0.0.11/24", "fd00:0:0:1::1/64"]
@@ -129,10 +138,16 @@ def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) ->
 
 def test_ports_of_other_names_are_told_and_not_filled(lab: Lab) -> None:
     for gateway, name, address in ((lab.a, "dmz0", "192.0.2.1/28"), (lab.b, "dmz1", "192.0.2.2/28")):
-        gateway.namespace.ip(f"link add {name} type veth peer name far0", "link set far0 up", f"link set {name} up",
-                             f"addr add {address} dev {name}")
+        gateway.namespace.ip(
+            f"link add {name} type veth peer name far0",
+            "link set far0 up",
+            f"link set {name} up",
+            f"addr add {address} dev {name}",
+        )
     told = lab.a.cli("network", "fetch-interfaces")
     assert told["filled"] == {"lan0": ["10.0.0.2/24", "fd00:0:0:1::2/64"]}
-    assert told["unmatched"] == ["dmz0 is only on this gateway.",
-                                 "dmz1 is only on the other gateway, or has no address here."]
+    assert told["unmatched"] == [
+        "dmz0 is only on this gateway.",
+        "dmz1 is only on the other gateway, or has no address here.",
+    ]
     assert kernel(lab.b, "lan0") == ["10.0.0.2/24", "fd00:0:0:1::2/64"]

@@ -19,7 +19,10 @@ pytestmark = needs_postgres
 OTHER, THIRD = "10.0.0.111", "10.5.0.100"
 #: Own addresses that are there beside those of the links in use, as the firmware would have entered them.
 MORE = {
-    "sync0": ("10.97.0.{}/24",), "backup0": ("10.96.0.{}/24",), "lan1": ("10.5.0.{}/16",), "lan2": ("10.94.0.{}/24",),
+    "sync0": ("10.97.0.{}/24",),
+    "backup0": ("10.96.0.{}/24",),
+    "lan1": ("10.5.0.{}/16",),
+    "lan2": ("10.94.0.{}/24",),
 }
 Change = Callable[[dict[str, Any]], None]
 
@@ -56,9 +59,7 @@ def virtual(*wanted: tuple[str, str]) -> Change:
     """A change to these virtual IPs, each with its port; the networks need not be the port's own."""
 
     def change(settings: dict[str, Any]) -> None:
-        settings["virtual_ips"] = [
-            {"address": address, "port": port, "off_subnet": True} for address, port in wanted
-        ]
+        settings["virtual_ips"] = [{"address": address, "port": port, "off_subnet": True} for address, port in wanted]
 
     return change
 

@@ -174,7 +174,8 @@ def test_we_strongly_recommend_source_address_validation_preferably_single_addre
     warning = "Open to a whole address range: 5432/tcp (database)"
     assert warning not in pair.open(active, f"{CLUSTER}firewall").text
     pair.open(active, FIREWALL).press(
-        "Add the rule", action="allow", protocol="tcp", port="5432", source="10.99.0.0/24", note="too wide")
+        "Add the rule", action="allow", protocol="tcp", port="5432", source="10.99.0.0/24", note="too wide"
+    )
     page = pair.open(active, FIREWALL)
     assert "10.99.0.0/24 name one address" in {row[3] for row in page.rows() if len(row) > 4}
     wait_until(lambda: warning in pair.open(active, f"{CLUSTER}firewall").text)
@@ -386,8 +387,12 @@ def test_a_small_icon_will_try_to_get_the_information_only_when_interface_names_
     active, passive = pair.both()
     ports = ((active, "dmz0", "192.0.2.1/28"), (passive, "dmz1", "192.0.2.2/28"))
     for gateway, port, own in ports:
-        gateway.namespace.ip(f"link add {port} type veth peer name far0", "link set far0 up", f"link set {port} up",
-                             f"addr add {own} dev {port}")
+        gateway.namespace.ip(
+            f"link add {port} type veth peer name far0",
+            "link set far0 up",
+            f"link set {port} up",
+            f"addr add {own} dev {port}",
+        )
     try:
         button = f"Fetch own addresses of {name(passive)}"
         page = pair.open(active)
@@ -463,23 +468,32 @@ def test_all_interfaces_but_wan_interfaces(pair: Pair, reading: str) -> None:
 
 def test_language(pair: Pair) -> None:
     """Language"""
-    check.keeps_its_own(pair, "/system/language", "language", [
-        {"interface": "de", "date_format": "2026-12-31", "time_zone": "Europe/Berlin"},
-        {"interface": "fr", "date_format": "31/12/2026", "time_zone": "Europe/Paris"}])
+    check.keeps_its_own(
+        pair,
+        "/system/language",
+        "language",
+        [
+            {"interface": "de", "date_format": "2026-12-31", "time_zone": "Europe/Berlin"},
+            {"interface": "fr", "date_format": "31/12/2026", "time_zone": "Europe/Paris"},
+        ],
+    )
 
 
 def test_license(pair: Pair) -> None:
     """License"""
     assert [row[1] for row in rows(pair.lab.a, "licence")] != [row[1] for row in rows(pair.lab.b, "licence")], "serials"
-    check.keeps_its_own(pair, "/system/licence", "licence", [
-        {"key": "-".join([5 * digit] * 5)} for digit in "AB"])
+    check.keeps_its_own(pair, "/system/licence", "licence", [{"key": "-".join([5 * digit] * 5)} for digit in "AB"])
     check.never_sent(pair, "licence.key")
 
 
 def test_performance(pair: Pair) -> None:
     """Performance"""
-    check.keeps_its_own(pair, "/system/performance", "performance", [
-        {"connections": "20000", "guest_mbit": "20"}, {"connections": "30000", "guest_mbit": "30"}])
+    check.keeps_its_own(
+        pair,
+        "/system/performance",
+        "performance",
+        [{"connections": "20000", "guest_mbit": "20"}, {"connections": "30000", "guest_mbit": "30"}],
+    )
 
 
 def test_ssl_certificates(pair: Pair) -> None:
@@ -530,7 +544,8 @@ def test_firewall(pair: Pair) -> None:
     for gateway, other, port in ((active, passive, "8001"), (passive, active, "8002")):
         before = rows(other, "firewall_rule"), pair.open(other, FIREWALL).text, kernel_rules(other)
         page = pair.open(gateway, FIREWALL).press(
-            "Add the rule", action="allow", protocol="tcp", port=port, source="10.0.0.9", note=f"mine {port}")
+            "Add the rule", action="allow", protocol="tcp", port=port, source="10.0.0.9", note=f"mine {port}"
+        )
         assert "The rule is added." in page.text and f"mine {port}" in page.text
         wait_until(lambda: f"dport {port} accept" in kernel_rules(gateway))  # noqa: B023
         pair.settle()
@@ -550,5 +565,3 @@ def test_backups_and_its_settings(pair: Pair) -> None:
         pair.settle()
         assert (rows(other, "backup"), check.backups(other), pair.open(other, "/system/backup").text) == before
     check.never_sent(pair, "backup/today.json")
-
-

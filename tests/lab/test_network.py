@@ -163,10 +163,19 @@ def test_a_probe_is_answered_by_the_holder_alone_and_claims_nothing(lab: Lab) ->
             ):
                 wire.send(frames.probe)
                 heard: list[object] = []
-                assert wait(lambda heard=heard, address=address: heard.extend(wire.receive()) or any(  # type: ignore[misc]
-                    isinstance(frame, AddressClaim) and frame.address == address for frame in heard)), address
-                claims = {frame.mac.hex(":") for frame in heard
-                          if isinstance(frame, AddressClaim) and frame.address == address}
+                assert wait(
+                    lambda heard=heard, address=address: (
+                        heard.extend(wire.receive())
+                        or any(  # type: ignore[misc]
+                            isinstance(frame, AddressClaim) and frame.address == address for frame in heard
+                        )
+                    )
+                ), address
+                claims = {
+                    frame.mac.hex(":")
+                    for frame in heard
+                    if isinstance(frame, AddressClaim) and frame.address == address
+                }
                 assert claims == {ports_a["lan0"].mac}
                 assert neighbour(lab.client, address) == ports_a["lan0"].mac
         lease.release()
@@ -199,8 +208,14 @@ def test_ethernet_heartbeats_arrive_and_other_traffic_does_not_come_up(lab: Lab)
 def test_malformed_frames_are_left_out(lab: Lab) -> None:
     with both_ends(lab) as (sender, receiver):
         head = b"\xff" * 6 + sender.mac
-        for rest in (b"\x88\xb5", b"\x88\xb5\xff\xff1", b"\x88\xb5\0\0" + b"x" * 50, b"\x08\x06" + b"\0" * 28,
-                     b"\x08\x06" + b"\xff" * 60, b"\x86\xdd" + b"\0" * 6 + b"\x3a" + b"\xff" * 60):
+        for rest in (
+            b"\x88\xb5",
+            b"\x88\xb5\xff\xff1",
+            b"\x88\xb5\0\0" + b"x" * 50,
+            b"\x08\x06" + b"\0" * 28,
+            b"\x08\x06" + b"\xff" * 60,
+            b"\x86\xdd" + b"\0" * 6 + b"\x3a" + b"\xff" * 60,
+        ):
             sender.send(head + rest)
         sender.send_heartbeat(b"last", None)
         heard: list[object] = []

@@ -88,8 +88,9 @@ def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
         edit(lab.a)
         wait_until(lambda: lab.a.call("settings")["revision"] == lab.b.call("settings")["revision"])
     assert "packets of 9000 bytes do not" in found["sync"]
-    assert found["backup"].endswith("gateway-a to gateway-b, packets of 1492 bytes arrive, but packets of 1500 bytes "
-                                    "do not.")
+    assert found["backup"].endswith(
+        "gateway-a to gateway-b, packets of 1492 bytes arrive, but packets of 1500 bytes do not."
+    )
     assert "(Ethernet). From gateway-b to gateway-a, packets of 1400 bytes arrive" in found["lan0 (Ethernet)"]
     wait_for_holes(lab)
     assert not lab.a.call("status")["counters"][DropReason.MALFORMED.value], "the heartbeat hears no probe"
@@ -149,6 +150,7 @@ def test_data_and_files_go_around_a_black_hole() -> None:
 @pytest.mark.skipif(not shutil.which("conntrackd"), reason="not installed: conntrackd")
 def test_guests_connections_go_around_a_black_hole() -> None:
     with pair_with_wan() as lab, lab.client.socket(socket.AF_INET, socket.SOCK_DGRAM) as guest:
+
         def known() -> bool:
             for port in range(20_000, 20_500):
                 guest.sendto(b"hello", (lab.outside, port))

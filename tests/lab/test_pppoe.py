@@ -83,11 +83,14 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
         assert "secret" not in told + gateway.log("agent") and not list((gateway.state / "pppoe").glob("*"))
 
 
-@pytest.mark.parametrize("how", [
-    pytest.param("request", marks=pytest.mark.thorough),
-    pytest.param("power-off", marks=pytest.mark.thorough),
-    "agent killed",
-])
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param("request", marks=pytest.mark.thorough),
+        pytest.param("power-off", marks=pytest.mark.thorough),
+        "agent killed",
+    ],
+)
 def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch, how: str) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
@@ -102,8 +105,10 @@ def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch
     wait_for_session(lab, other)
     role_at = time.monotonic() - other.call("status")["node"]["since_s"]
     before, after = watch.engagements[-2:] if len(watch.engagements) > 1 else (None, watch.engagements[-1])
-    print(f"{how}: up {(after.up_at or 0) - role_at:.2f} s after the role; a free line for "
-          f"{after.began - before.last if before else -1:.2f} s")
+    print(
+        f"{how}: up {(after.up_at or 0) - role_at:.2f} s after the role; a free line for "
+        f"{after.began - before.last if before else -1:.2f} s"
+    )
     if how == "power-off":
         lab.faults.power_on(active)
     elif how == "agent killed":

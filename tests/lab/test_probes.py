@@ -53,11 +53,24 @@ def finds(words: str, where: Namespace, probe: Callable[..., None], *arguments: 
 def test_dhcp(wires: Lab, server: str, tmp_path: Path) -> None:
     if not shutil.which(server):
         pytest.skip(f"not installed: {server}")
-    (tmp_path / "kea.json").write_text(json.dumps({"Dhcp4": {
-        "interfaces-config": {"interfaces": ["lan0"]}, "lease-database": {"type": "memfile", "persist": False},
-        "subnet4": [{"id": 1, "subnet": "10.0.0.0/24", "pools": [{"pool": "10.0.0.200-10.0.0.201"}],
-                     "option-data": [{"name": "routers", "data": "10.0.0.1"}]}],
-    }}))  # fmt: skip
+    (tmp_path / "kea.json").write_text(
+        json.dumps(
+            {
+                "Dhcp4": {
+                    "interfaces-config": {"interfaces": ["lan0"]},
+                    "lease-database": {"type": "memfile", "persist": False},
+                    "subnet4": [
+                        {
+                            "id": 1,
+                            "subnet": "10.0.0.0/24",
+                            "pools": [{"pool": "10.0.0.200-10.0.0.201"}],
+                            "option-data": [{"name": "routers", "data": "10.0.0.1"}],
+                        }
+                    ],
+                }
+            }
+        )
+    )
     kea = ("env", f"KEA_PIDFILE_DIR={tmp_path}", "KEA_LOCKFILE_DIR=none", server, "-c", str(tmp_path / "kea.json"))
     dnsmasq = (*DNSMASQ, "--no-ping", "--leasefile-ro", "--dhcp-range=10.0.0.200,10.0.0.201")
     finds("offers no address. [here]", wires.a.namespace, guest_checks.dhcp, "lan0", "10.0.0.1")

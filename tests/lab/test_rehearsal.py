@@ -55,9 +55,13 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
     longest = sorted((then - first, first - times[0]) for first, then in pairwise(times))[-3:]
     print("\nguest's longest gaps:", *(f"{gap_s * 1000:.1f} ms at {at:.1f} s;" for gap_s, at in reversed(longest)))
     for move in sheet["moves"]:
-        print(f"sheet (agent: {move['took_ms']} ms):",
-              *(f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
-                for one in move["outages"]))  # fmt: skip
+        print(
+            f"sheet (agent: {move['took_ms']} ms):",
+            *(
+                f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
+                for one in move["outages"]
+            ),
+        )
     assert sheet["result"] == "passed", f"{sheet['failed_step']}: {sheet['cause']}"
     assert sheet["active"] == sheet["first"]
     assert active.role() == "active" and len(sheet["moves"]) == 2
@@ -80,7 +84,9 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
     sheet = rehearse_while_pinging(lab)
     for move in sheet["moves"]:
         assert [(one["address"], one["ended"]) for one in move["outages"] if one["ms"] is not None] == [
-            (lab.virtual_ip, True), (lab.virtual_ip6, True)]  # fmt: skip
+            (lab.virtual_ip, True),
+            (lab.virtual_ip6, True),
+        ]
     assert sheet["data"]["equal"] and sheet["data"]["rows"] > 0
     wait_until(lambda: lab.b.call("rehearsal_sheet") == lab.a.call("rehearsal_sheet"))
 
@@ -156,4 +162,5 @@ def test_the_portals_services_and_guest_checks_are_on_the_sheet() -> None:
     with hotel_with_portal() as machines:
         sheet = rehearse_while_pinging(machines.lab)
     assert {(row["gateway"], row["kind"]) for row in sheet["services"]} >= {
-        (name, kind) for name in (sheet["first"], sheet["second"]) for kind in ("service", "guest_check")}  # fmt: skip
+        (name, kind) for name in (sheet["first"], sheet["second"]) for kind in ("service", "guest_check")
+    }

@@ -91,8 +91,10 @@ def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     assert term(active) == old_term and passive.role() == "passive", "the same term"
     assert "peer_restarts" in kinds(passive)
     assert set(writers.acknowledged) <= vouchers(active)
-    print(f"{way}: ping {ping_ms:.0f} ms, longest pause of writes {writers.longest_s * 1000:.0f} ms, "
-          f"{len(writers.acknowledged)} writes")
+    print(
+        f"{way}: ping {ping_ms:.0f} ms, longest pause of writes {writers.longest_s * 1000:.0f} ms, "
+        f"{len(writers.acknowledged)} writes"
+    )
     return True
 
 

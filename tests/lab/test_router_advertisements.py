@@ -86,11 +86,14 @@ def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
         pinger.wait_for_reply(time.monotonic())
 
 
-@pytest.mark.parametrize("how", [
-    pytest.param("request", marks=pytest.mark.thorough),
-    "power-off",
-    pytest.param("killed", marks=pytest.mark.thorough),
-])
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param("request", marks=pytest.mark.thorough),
+        "power-off",
+        pytest.param("killed", marks=pytest.mark.thorough),
+    ],
+)
 def test_a_fail_over_takes_no_guests_router_away(lab: Lab, how: str) -> None:
     active, expected = wait_for_roles(lab), [router(lab)]
     other = lab.other(active)

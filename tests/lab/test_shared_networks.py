@@ -234,7 +234,8 @@ def test_addresses_that_the_client_has_are_refused_beside_their_rows(lab: Lab) -
     with pytest.raises(ChecksFailed) as failed:
         propose(lab, aliases=[*SHARED["aliases"], *rows])
     assert [(one.key, one.field) for one in failed.value.findings] == [
-        ("address_in_use", "aliases.3.address"), ("address_in_use", "aliases.4.address")
+        ("address_in_use", "aliases.3.address"),
+        ("address_in_use", "aliases.4.address"),
     ]
 
 

@@ -121,12 +121,14 @@ def begin(lab: Lab) -> None:
     form(lab)
     held = lab.a.call("settings")
     more = {
-        "networks": [{"address": "10.5.0.1/16", "port": "lan0", "name": "guests"},
-                     {"address": "fd00:0:0:5::1/64", "port": "lan0", "name": "guests", "advertise": "slaac"}],
+        "networks": [
+            {"address": "10.5.0.1/16", "port": "lan0", "name": "guests"},
+            {"address": "fd00:0:0:5::1/64", "port": "lan0", "name": "guests", "advertise": "slaac"},
+        ],
         "routes": [{"destination": "10.77.0.0/16", "via": "10.5.0.50"}],
         "notify": [Target("noc", "webhook", "http://10.0.0.50:8080/", password=KEY).as_dict()],
         "pppoe": [dict(vars(Connection("isp", "lan0", "user", "secret", enabled=False)))],
-    }  # fmt: skip
+    }
     lab.a.call("propose", settings={**held["settings"], **more}, base_revision=held["revision"])
     in_order(lab)
     portal = lab.b.files / "portal"

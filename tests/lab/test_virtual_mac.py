@@ -65,10 +65,12 @@ def test_a_route_goes_by_the_device_that_has_the_routers_network() -> None:
     addresses = ("10.0.0.100/24", "fd00:0:0:1::100/64", "192.0.2.1/24")  # the port has its own in the first two
     routes = (("10.77.0.0/16", "10.0.0.9"), ("fd00:77::/64", "fd00:0:0:1::9"), ("10.78.0.0/16", "192.0.2.9"))
     settings = Settings(
-        "c" * 32, (Node("a" * 32, "A"),),
-        tuple(VirtualIP(ip_interface(one), "lan0", virtual_mac=True) for one in addresses), (),
+        "c" * 32,
+        (Node("a" * 32, "A"),),
+        tuple(VirtualIP(ip_interface(one), "lan0", virtual_mac=True) for one in addresses),
+        (),
         routes=tuple(Route(ip_network(to), ip_address(via)) for to, via in routes),
-    )  # fmt: skip
+    )
     with Lab() as lab, lab.a.namespace.entered():
         requests = RequestSocket()
         ports = {port.name: port for port in read_ports(requests)}

@@ -17,9 +17,14 @@ from tests.waiting import within
 REBOOT = 133  # exit status of systemd-nspawn: the system within asks to be started again
 EXT4_SHUTDOWN, WITHOUT_LOG = 0x8004587D, 2
 LOGIN = [
-    "HOME=/root", "USER=root", "LOGNAME=root", "SHELL=/bin/bash", "LANG=C.UTF-8", "TERM=dumb",
+    "HOME=/root",
+    "USER=root",
+    "LOGNAME=root",
+    "SHELL=/bin/bash",
+    "LANG=C.UTF-8",
+    "TERM=dumb",
     "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-]  # fmt: skip
+]
 
 
 class Machine:
@@ -53,8 +58,12 @@ class Machine:
         with open(self.directory / "console", "ab") as console:
             subprocess.run(
                 ["setsid", "--fork", "unshare", "--mount", *command],
-                check=True, cwd=REPOSITORY, stdin=subprocess.DEVNULL, stdout=console, stderr=console,
-            )  # fmt: skip
+                check=True,
+                cwd=REPOSITORY,
+                stdin=subprocess.DEVNULL,
+                stdout=console,
+                stderr=console,
+            )
 
     def _new_disk(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)

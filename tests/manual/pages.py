@@ -13,9 +13,11 @@ from tests.machines.page import FENCE
 REPOSITORY = Path(__file__).parents[2]
 PACKAGE, DOCS = REPOSITORY / "flask_hsmx_cluster", REPOSITORY / "docs"
 PAGES = [
-    REPOSITORY / "README.md", *sorted(DOCS.glob("*.md")),
-    *sorted(PACKAGE.rglob("*.md")), *sorted((REPOSITORY / "tests").rglob("*.md")),
-]  # fmt: skip
+    REPOSITORY / "README.md",
+    *sorted(DOCS.glob("*.md")),
+    *sorted(PACKAGE.rglob("*.md")),
+    *sorted((REPOSITORY / "tests").rglob("*.md")),
+]
 
 
 @dataclass(frozen=True)

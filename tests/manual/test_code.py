@@ -25,8 +25,22 @@ from tests.web.fake_agent import FakeAgent
 from .pages import DOCS, REPOSITORY, Block, blocks
 
 #: Programs that a gateway has, and the machine that runs this test may lack.
-ON_A_GATEWAY = {"apt-get", "curl", "flask", "groupadd", "ifup", "install", "journalctl", "pip", "python", "runuser",
-                "setfacl", "systemctl", "useradd", "/opt/firmware/venv/bin/pip"}  # fmt: skip
+ON_A_GATEWAY = {
+    "apt-get",
+    "curl",
+    "flask",
+    "groupadd",
+    "ifup",
+    "install",
+    "journalctl",
+    "pip",
+    "python",
+    "runuser",
+    "setfacl",
+    "systemctl",
+    "useradd",
+    "/opt/firmware/venv/bin/pip",
+}
 INSTALLATION = Page(DOCS / "installation.md")
 
 
@@ -54,9 +68,13 @@ def ini_files(text: str) -> None:
 
 
 CHECKS: dict[str, Callable[[str], object]] = {
-    "sh": shell, "python": lambda text: compile(text, "manual", "exec"), "json": json_values, "ini": ini_files,
-    "yaml": yaml.safe_load, "text": str,
-}  # fmt: skip
+    "sh": shell,
+    "python": lambda text: compile(text, "manual", "exec"),
+    "json": json_values,
+    "ini": ini_files,
+    "yaml": yaml.safe_load,
+    "text": str,
+}
 
 
 @pytest.mark.parametrize("block", list(blocks()), ids=str)
@@ -75,19 +93,26 @@ def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask
 
 def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None:
     settings = tmp_path / "settings.py"
-    settings.write_text(f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"
-                        f"HSMX_CLUSTER_FIRMWARE_VERSION = '1.0'\nHSMX_CLUSTER_STATE_DIR = '{tmp_path}'\n")  # fmt: skip
+    settings.write_text(
+        f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"
+        f"HSMX_CLUSTER_FIRMWARE_VERSION = '1.0'\nHSMX_CLUSTER_STATE_DIR = '{tmp_path}'\n"
+    )
     example = next(block for block in blocks("python") if block.page.name == "integration.md")
     firmware: dict[str, Any] = {"__name__": __name__}
     exec(example.text.replace("/opt/firmware/settings.py", str(settings)), firmware)
     app, db, hashed = firmware["app"], firmware["db"], generate_password_hash("secret", "pbkdf2:sha256:1")
     with app.app_context():
         db.create_all()
-        db.session.add_all(firmware["Account"](id=user, password_hash=hashed, is_administrator=user == "ada")
-                           for user in ("ada", "bob"))  # fmt: skip
+        db.session.add_all(
+            firmware["Account"](id=user, password_hash=hashed, is_administrator=user == "ada")
+            for user in ("ada", "bob")
+        )
         db.session.commit()
-    for user, password, page, failover in (("ada", "wrong", 302, 302), ("bob", "secret", 200, 403),
-                                           ("ada", "secret", 200, 200)):  # fmt: skip
+    for user, password, page, failover in (
+        ("ada", "wrong", 302, 302),
+        ("bob", "secret", 200, 403),
+        ("ada", "secret", 200, 200),
+    ):
         client = app.test_client()
         token = re.findall(r'value="([^"]+)"', client.get("/login").text)[0]
         client.post("/login", data={"name": user, "password": password, "csrf_token": token})
@@ -105,8 +130,13 @@ def test_the_checks_name_steps_of_the_installation() -> None:
 
 
 def bash(text: str, programs: Path) -> str:
-    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=300,
-                          env={"PATH": f"{programs}:/usr/bin:/bin"})  # fmt: skip
+    done = subprocess.run(
+        ["/bin/bash", "-c", text],
+        capture_output=True,
+        text=True,
+        timeout=300,
+        env={"PATH": f"{programs}:/usr/bin:/bin"},
+    )
     return done.stdout
 
 

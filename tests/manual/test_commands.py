@@ -29,13 +29,31 @@ SAFE = re.compile(
 NOT_FAKED = re.compile(r"settings .*(confirm|dry-run|restore|revert|revisions)")
 #: Values for the manual's placeholders, and for the variables of the installation.
 VALUES = {
-    "$VIRTUAL_IP": "10.0.0.100/24", "$LAN_PORT": "lan0", "$SYNC_PORT": "sync0", "$SYNC": "192.168.254.1",
-    "$PEER": "192.168.254.2", "ADDRESS/PREFIX": "10.20.0.1/16", "NETWORK/PREFIX": "10.30.0.0/16",
-    "ADDRESS": "10.0.0.7", "ROUTER": "10.0.0.254", "INTERFACE": "lan0", "GATEWAY": "gateway-a", "NAME": "night",
-    "CODE": CODE, "ID": "1", "N": "60", "KEY=VALUE": "lease_s=3", "TEXT": "printers", "FILE": "file",
-    "DAY": "sunday", "HH:MM": "04:00", "ZONE": "UTC",
-    "advertise ADDRESS KIND": "advertise 10.0.0.7 none", "begin KIND": "begin firmware", "add KIND": "add syslog",
-}  # fmt: skip
+    "$VIRTUAL_IP": "10.0.0.100/24",
+    "$LAN_PORT": "lan0",
+    "$SYNC_PORT": "sync0",
+    "$SYNC": "192.168.254.1",
+    "$PEER": "192.168.254.2",
+    "ADDRESS/PREFIX": "10.20.0.1/16",
+    "NETWORK/PREFIX": "10.30.0.0/16",
+    "ADDRESS": "10.0.0.7",
+    "ROUTER": "10.0.0.254",
+    "INTERFACE": "lan0",
+    "GATEWAY": "gateway-a",
+    "NAME": "night",
+    "CODE": CODE,
+    "ID": "1",
+    "N": "60",
+    "KEY=VALUE": "lease_s=3",
+    "TEXT": "printers",
+    "FILE": "file",
+    "DAY": "sunday",
+    "HH:MM": "04:00",
+    "ZONE": "UTC",
+    "advertise ADDRESS KIND": "advertise 10.0.0.7 none",
+    "begin KIND": "begin firmware",
+    "add KIND": "add syslog",
+}
 PLACEHOLDER = re.compile(rf"(?<![\w$])({'|'.join(map(re.escape, sorted(VALUES, key=len, reverse=True)))})(?!\w)")
 #: Standard input of the commands that read it.
 INPUT = {"join": CODE, "network remove": "10.0.0.7"}
@@ -49,8 +67,12 @@ def examples() -> list[list[str]]:
 
 def mentions() -> list[str]:
     """Return the commands in the text, which may lack arguments, and those in the tables of commands."""
-    inline = {span.removeprefix("flask cluster ") for page in PAGES for span in spans(prose(page))
-              if span.startswith("flask cluster ")}  # fmt: skip
+    inline = {
+        span.removeprefix("flask cluster ")
+        for page in PAGES
+        for span in spans(prose(page))
+        if span.startswith("flask cluster ")
+    }
     return sorted((inline | set(first_cells(DOCS / "cli.md"))) - {"COMMAND"})
 
 

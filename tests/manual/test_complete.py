@@ -44,9 +44,18 @@ def test_configuration_keys() -> None:
     assert named == keys | HOOK_VARIABLES
 
 
-@pytest.mark.parametrize("setting", [
-    "heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s", "stale_wait_s", "preferred_delay_min",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "heartbeat_ms",
+        "ping_pongs",
+        "lease_s",
+        "boot_hold_s",
+        "announce_refresh_s",
+        "stale_wait_s",
+        "preferred_delay_min",
+    ],
+)
 def test_default_and_range_of_a_setting(setting: str) -> None:
     lowest, default, highest = getattr(model, setting.upper())
     assert f"| `{setting}` | {default} | {lowest} to {highest}" in prose(DOCS / "configuration.md")
@@ -55,9 +64,10 @@ def test_default_and_range_of_a_setting(setting: str) -> None:
 def test_rest_paths(app: Flask) -> None:
     served = {
         f"{method} {re.sub(r'<[^>]+>', 'ID', rule.rule.removeprefix('/network/cluster/'))}"
-        for rule in app.url_map.iter_rules() if "/api/" in rule.rule
+        for rule in app.url_map.iter_rules()
+        if "/api/" in rule.rule
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
-    }  # fmt: skip
+    }
     assert set(re.findall(r"`((?:GET|POST) api/[^`]+)`", prose(DOCS / "api.md"))) == served
 
 

@@ -41,27 +41,41 @@ KI, MI = 1024, 1024 * 1024
 @pytest.mark.parametrize(
     ("row", "says"),
     [
-        ("Heartbeats", f"{datagram.LONGEST} bytes, {datagram.MAX_CAUSES} causes, {datagram.MAX_PORTS} interfaces, "
-                       f"{transport.DATAGRAMS_PER_TURN} per"),
+        (
+            "Heartbeats",
+            f"{datagram.LONGEST} bytes, {datagram.MAX_CAUSES} causes, {datagram.MAX_PORTS} interfaces, "
+            f"{transport.DATAGRAMS_PER_TURN} per",
+        ),
         ("ARP", f"{packet_socket.FRAMES_PER_TURN} per turn"),
         ("Neighbours", f"2 × {evidence.KEPT} per"),
         ("Router messages", f"{router_advertisement.MESSAGES_PER_TURN} per turn, {router_advertiser.OTHERS_KEPT} "),
-        ("`/pair`", f"{control.MAX_MESSAGE // KI} KiB, {control_server.RATE_PER_S:.0f} a second "
-                    f"(bursts of {control_server.BURST:.0f}), {control_server.MAX_RELAYED} at a time"),
+        (
+            "`/pair`",
+            f"{control.MAX_MESSAGE // KI} KiB, {control_server.RATE_PER_S:.0f} a second "
+            f"(bursts of {control_server.BURST:.0f}), {control_server.MAX_RELAYED} at a time",
+        ),
         ("Replay protection", f"{rpc.MAX_REMEMBERED} requests"),
         ("Pairing", f"{pairing.LIFETIME_S // 60} minutes, {pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} "),
         ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MOST_ENDPOINTS} members"),
-        ("Notification answers",
-         f"{webhook.ANSWER_READ} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.STEP_S:.0f} s to "
-         f"connect, {delivery.ANSWER_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.EARLIER_S:.0f} s in total "
-         f"(tests {delivery.ALL_S} s), {sending.MEMORY // MI} MiB"),
-        ("HTTPS certificates", f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters, "
-                               f"{probe.STEP_S:.0f} s per step, {looking.ALL_S} s in total, {looking.MEMORY // MI} "),
+        (
+            "Notification answers",
+            f"{webhook.ANSWER_READ} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.STEP_S:.0f} s to "
+            f"connect, {delivery.ANSWER_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.EARLIER_S:.0f} s in total "
+            f"(tests {delivery.ALL_S} s), {sending.MEMORY // MI} MiB",
+        ),
+        (
+            "HTTPS certificates",
+            f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters, "
+            f"{probe.STEP_S:.0f} s per step, {looking.ALL_S} s in total, {looking.MEMORY // MI} ",
+        ),
         ("`/health`", f"every {monitoring.FRESH_S} s"),
         ("Settings revision", f"{revisions.MAX_LINEAGE} ancestors"),
-        ("News", f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_REPORTED} alarms, "
-         f"{message.LONGEST} characters "
-                 f"each, {notify_manager.MAX_TAKEN} ids"),
+        (
+            "News",
+            f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_REPORTED} alarms, "
+            f"{message.LONGEST} characters "
+            f"each, {notify_manager.MAX_TAKEN} ids",
+        ),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
         ("Interfaces", f"{checks.MAX_PORTS}, with {checks.MAX_ADDRESSES} addresses"),
         ("Interfaces", f"{ports.MAX_SERVICES} services"),
@@ -70,30 +84,42 @@ KI, MI = 1024, 1024 * 1024
         ("File copies", f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free. More than {dry_run.MAX_DELETIONS}"),
         ("Replication stream", f"{pgoutput.MAX_COLUMNS} columns, names of {pgoutput.MAX_NAME_LENGTH} bytes"),
         ("Control socket line", f"{control.MAX_LINE // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s"),
-        ("Control socket load", f"{control_server.MAX_CONCURRENT} requests at a time ({control_server.MAX_PATIENT} "
-                                f"slow), {control_server.MAX_WAITING} queued, {control_server.MAX_SLOW} slow"),
+        (
+            "Control socket load",
+            f"{control_server.MAX_CONCURRENT} requests at a time ({control_server.MAX_PATIENT} "
+            f"slow), {control_server.MAX_WAITING} queued, {control_server.MAX_SLOW} slow",
+        ),
         ("Worker messages", f"{LONGEST_LINE // MI} MiB"),
         ("Forms", f"{access.MAX_FORM // MI} MiB"),
         ("REST body", f"{api.MAX_BODY // KI} KiB"),
-        ("Alias list", f"{alias_import.MAX_LIST // KI} Ki characters, {alias_import.MAX_LINES:,} lines of "
-                       f"{alias_import.MAX_LINE} characters"),
+        (
+            "Alias list",
+            f"{alias_import.MAX_LIST // KI} Ki characters, {alias_import.MAX_LINES:,} lines of "
+            f"{alias_import.MAX_LINE} characters",
+        ),
         ("Typed values", f"address {parsing.MAX_ADDRESS_LENGTH} characters, time {parsing.MAX_TIME_LENGTH} "),
         ("Events per request", f"{agent_api.MAX_EVENTS_SIZE:,} characters"),
         ("Quarantine per request", f"{verbs.MAX_ROWS} rows"),
         ("Settings |", f"{model.MAX_SIZE // KI} KiB, {model.MAX_VIRTUAL_IPS} virtual IPs"),
         ("Networks", f"{networks_config.MAX_NETWORKS} networks"),
-        ("Networks", f"{networks_config.MAX_ALIASES} aliases ({networks_config.MAX_ALIASES6} IPv6), "
-                     f"{networks_config.MAX_ROUTES} routes"),
+        (
+            "Networks",
+            f"{networks_config.MAX_ALIASES} aliases ({networks_config.MAX_ALIASES6} IPv6), "
+            f"{networks_config.MAX_ROUTES} routes",
+        ),
         ("Own addresses", f"{interfaces_config.MAX_INTERFACES} interfaces with {interfaces_config.MAX_ADDRESSES} "),
-        ("Notifications", f"{notify_config.MAX_TARGETS} targets with {notify_config.MAX_RECIPIENTS} recipients, "
-                          f"{policy.MAX_WAITING} queued per target, {notify_manager.MAX_SENDING} sent"),
+        (
+            "Notifications",
+            f"{notify_config.MAX_TARGETS} targets with {notify_config.MAX_RECIPIENTS} recipients, "
+            f"{policy.MAX_WAITING} queued per target, {notify_manager.MAX_SENDING} sent",
+        ),
         ("Event log", f"{models.MAX_EVENTS}, with {store_store.MAX_TEXT} characters and {store_store.MAX_EVIDENCE} "),
         ("Retired keys", f" {store_store.MAX_RETIRED_KEYS} "),
         ("Revisions", f"last {store_store.MAX_REVISIONS} "),
         ("Pending disk writes", f" {background_writer.MAX_WAITING},"),
         ("Archived files", f"{state_files.MAX_ASIDES} sets"),
     ],
-)  # fmt: skip
+)
 def test_the_limits_are_those_of_the_code(row: str, says: str) -> None:
     found = [line for line in (DOCS / "limits.md").read_text().splitlines() if line.startswith(f"| {row}")]
     assert any(says in line for line in found), (found, says)

@@ -44,12 +44,18 @@ def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
 
 
 def test_pages_named_in_source_and_tests() -> None:
-    sources = [path for folder in (PACKAGE, REPOSITORY / "sample_app", REPOSITORY / "tests")
-               for path in folder.rglob("*") if path.suffix in (".py", ".html", ".js", ".service", ".sh")]  # fmt: skip
+    sources = [
+        path
+        for folder in (PACKAGE, REPOSITORY / "sample_app", REPOSITORY / "tests")
+        for path in folder.rglob("*")
+        if path.suffix in (".py", ".html", ".js", ".service", ".sh")
+    ]
     assert not [
-        (name(path), link) for path in sources for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", path.read_text())
+        (name(path), link)
+        for path in sources
+        for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", path.read_text())
         if not leads_somewhere(REPOSITORY / "README.md", link)
-    ]  # fmt: skip
+    ]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name)

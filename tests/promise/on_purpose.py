@@ -88,7 +88,9 @@ TAKE_OVER = Table(
             {
                 "is holding or waiting": (Phase.HOLDING, Phase.WAITING),
                 "hears its peer, has just started, or is active": (
-                    Phase.FOLLOWING, Phase.LISTENING, Phase.LEADING,
+                    Phase.FOLLOWING,
+                    Phase.LISTENING,
+                    Phase.LEADING,
                 ),
             },
         ),
@@ -97,7 +99,7 @@ TAKE_OVER = Table(
     ),
     take_over,
     ("**takes over**", "refuses, with the reason"),
-)  # fmt: skip
+)
 
 
 # A preferred gateway -------------------------------------------------------------------------------------------
@@ -113,9 +115,11 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
     core.maintenance = upkeep == "here"
     core.handle(events.ReturnBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
     told = beat(
-        Role.PASSIVE, listening=standing == "listens", maintenance=upkeep == "there",
+        Role.PASSIVE,
+        listening=standing == "listens",
+        maintenance=upkeep == "there",
         causes=frozenset({DATABASE} if standing == "ill" else ()),
-    )  # fmt: skip
+    )
     core._drain()
     for now in (core.now, core.now + well_s):
         core.now = now
@@ -131,7 +135,8 @@ RETURN = Table(
     (
         Column("an operator requested this term", YES_NO),
         Column(
-            "maintenance, a renewal or an upgrade is under way", {"yes": ("here", "there", "renewal"), "no": ("",)},
+            "maintenance, a renewal or an upgrade is under way",
+            {"yes": ("here", "there", "renewal"), "no": ("",)},
         ),
         Column(
             "its peer",
@@ -152,7 +157,7 @@ RETURN = Table(
     ),
     returns,
     ("**offers** the role", "keeps the role"),
-)  # fmt: skip
+)
 
 
 # Agents that are restarted -------------------------------------------------------------------------------------

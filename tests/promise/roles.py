@@ -40,8 +40,10 @@ HEALTH = {
     "equal": ((frozenset(), frozenset()), (frozenset({DATABASE}), frozenset({DATABASE}))),
 }
 UPKEEP = {
-    "there only": ((False, True),), "here only": ((True, False),), "neither, or both": ((False, False), (True, True)),
-}  # fmt: skip
+    "there only": ((False, True),),
+    "here only": ((True, False),),
+    "neither, or both": ((False, False), (True, True)),
+}
 TERMS = {"later here": ((2, 1),), "later there": ((1, 2),), "the same": ((1, 1),)}
 DATA = {"newer here": ((1, 0),), "newer there": ((0, 1),), "alike": ((1, 1), (0, 0))}
 NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
@@ -55,15 +57,17 @@ def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[
     core.health.causes, core.maintenance = set(mine.causes), mine.maintenance
     told = replace(
         beat(Role.PASSIVE, listening=listening, maintenance=theirs.maintenance, served=theirs.served),
-        term=theirs.term, position=theirs.position, causes=theirs.causes,
-    )  # fmt: skip
+        term=theirs.term,
+        position=theirs.position,
+        causes=theirs.causes,
+    )
     return core, told
 
 
 def two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, nodes: Any) -> str:
-    core, told = meeting(*(
-        Standing(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1)
-    ))  # fmt: skip
+    core, told = meeting(
+        *(Standing(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1))
+    )
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
         core.handle(events.Heard("sync", told), now)
         core.wake(now)
@@ -129,9 +133,9 @@ LISTENER = Table(
 
 
 def two_active(served: Any, terms: Any, data: Any, health: Any, nodes: Any) -> str:
-    core, told = meeting(*(
-        Standing(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1)
-    ))  # fmt: skip
+    core, told = meeting(
+        *(Standing(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1))
+    )
     core.claim("", (), core.term)
     core.ports["lan0"].stranger_at = NOW if served[0] else None
     effects = core.handle(events.Heard("sync", replace(told, role=Role.ACTIVE)), NOW + 1)
@@ -198,7 +202,10 @@ MOVES = Table(
             {
                 "a passive gateway": ("passive",),
                 "one that has just started, is in maintenance or active; or nobody": (
-                    "listens", "maintenance", "active", "nobody",
+                    "listens",
+                    "maintenance",
+                    "active",
+                    "nobody",
                 ),
             },
         ),
@@ -208,7 +215,7 @@ MOVES = Table(
     ),
     lambda health, heard, damping, taken, under_way: moves(taken, heard, damping, health, under_way),
     ("**offers** the role", "keeps the role"),
-)  # fmt: skip
+)
 
 
 def offered(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool, bool], health: Any) -> str:
@@ -237,7 +244,9 @@ OFFERED = Table(
                 "its peer's agent is stopped": (HandoverReason.STOP,),
                 "its peer is unhealthy": (HandoverReason.HEALTH,),
                 "an operator asked, maintenance, or this gateway is preferred": (
-                    HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
+                    HandoverReason.REQUEST,
+                    HandoverReason.MAINTENANCE,
+                    HandoverReason.PREFERRED,
                 ),
             },
         ),
@@ -250,7 +259,7 @@ OFFERED = Table(
     offered,
     ("**ready**", "not ready"),
     "it answers",
-)  # fmt: skip
+)
 
 
 def last_writes(motive: HandoverReason, ok: bool) -> str:
@@ -271,14 +280,16 @@ LAST_WRITES = Table(
             {
                 "its agent is stopped, or it is unhealthy": (HandoverReason.STOP, HandoverReason.HEALTH),
                 "an operator asked, maintenance, or its peer is preferred": (
-                    HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
+                    HandoverReason.REQUEST,
+                    HandoverReason.MAINTENANCE,
+                    HandoverReason.PREFERRED,
                 ),
             },
         ),
     ),
     lambda ok, motive: last_writes(motive, ok),
     ("**releases**, and passes the role on", "keeps the role"),
-)  # fmt: skip
+)
 
 
 def granted(after_s: float, taken_back: bool) -> str:
@@ -361,8 +372,10 @@ def on_the_wire(mac: bytes, role: str, later: bool) -> str:
     alarm = any(isinstance(effect, events.Note) and effect.severity == "critical" for effect in effects)
     if events.Announce in kinds(effects):
         return "raises an alarm, and announces itself"
-    return "raises an alarm, no more" if alarm else (
-        "notes that its peer is there" if role == "passive" else "takes it for a leftover"
+    return (
+        "raises an alarm, no more"
+        if alarm
+        else ("notes that its peer is there" if role == "passive" else "takes it for a leftover")
     )
 
 

@@ -274,8 +274,12 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
         return "keeps listening"
     if core.passive.probing is not None:
         return "probes, then as above"
-    return "follows" if heard == "active" else "waits for its peer's delay" if heard == "listens" else (
-        "compares both gateways, see below"
+    return (
+        "follows"
+        if heard == "active"
+        else "waits for its peer's delay"
+        if heard == "listens"
+        else ("compares both gateways, see below")
     )
 
 
@@ -320,9 +324,13 @@ def restarted(heard: str, valid: bool) -> str:
         effects += core.handle(events.Heard("sync", beat(Role.ACTIVE if heard == "active" else Role.PASSIVE)), NOW)
     for step in range(1, 100):
         effects += core.wake(NOW + step * 0.001)
-    return "**goes on** in its term" if core.role is Role.ACTIVE else "releases, and listens" if (
-        events.Release in kinds(effects)
-    ) else "listens"
+    return (
+        "**goes on** in its term"
+        if core.role is Role.ACTIVE
+        else "releases, and listens"
+        if (events.Release in kinds(effects))
+        else "listens"
+    )
 
 
 RESTARTED = Table(

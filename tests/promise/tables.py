@@ -87,9 +87,7 @@ class Table:
         groups: dict[tuple[Any, ...], list[str]] = {}
         for value in self.columns[len(case)].values:
             groups.setdefault(tuple(self._rows((*case, value))), []).append(value)
-        return [
-            ((frozenset(values), *cells), outcome) for below, values in groups.items() for cells, outcome in below
-        ]
+        return [((frozenset(values), *cells), outcome) for below, values in groups.items() for cells, outcome in below]
 
     def markdown(self) -> str:
         """Return the table as Markdown; columns in which nothing matters are left out."""

@@ -47,9 +47,10 @@ ARBITER = Table(
     "passive gateway asks only if the tables above let it take over. Times count from the last heartbeat.",
     (
         Column("role", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)}),
-        Column("the arbiter says", {
-            "yes": (ArbiterReply.GRANTED,), "no": (ArbiterReply.DENIED,),
-            "nothing": (ArbiterReply.SILENT,)}),
+        Column(
+            "the arbiter says",
+            {"yes": (ArbiterReply.GRANTED,), "no": (ArbiterReply.DENIED,), "nothing": (ArbiterReply.SILENT,)},
+        ),
         Column("it is required", YES_NO),
     ),
     doubt,
@@ -62,4 +63,4 @@ ARBITER = Table(
         "**releases**",
         "**releases** after 2.0 s",
     ),
-)  # fmt: skip
+)

@@ -58,10 +58,14 @@ def servers_directory() -> Iterator[Path]:
 
 @pytest.fixture(scope="session")
 def two_servers(servers_directory: Path) -> Iterator[Pair]:
-    pair = Pair(*(
-        PostgresServer(servers_directory / name, addresses=addresses, port=free_port(addresses[0]), settings=SETTINGS)
-        for name, addresses in (("a", ("127.0.0.1", "127.0.0.3")), ("b", ("127.0.0.2", "127.0.0.4")))
-    ))
+    pair = Pair(
+        *(
+            PostgresServer(
+                servers_directory / name, addresses=addresses, port=free_port(addresses[0]), settings=SETTINGS
+            )
+            for name, addresses in (("a", ("127.0.0.1", "127.0.0.3")), ("b", ("127.0.0.2", "127.0.0.4")))
+        )
+    )
     try:
         for server in (pair.a, pair.b):
             server.create()
@@ -156,11 +160,15 @@ def drop_subscriptions(server: PostgresServer) -> None:
     """Drop every subscription without asking its publisher."""
     with server.connect(dbname="postgres") as connection:
         found = connection.execute(
-            "SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid").fetchall()
+            "SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid"
+        ).fetchall()
     for database, name in found:
         with server.connect(dbname=database) as connection:
-            for each in ("ALTER SUBSCRIPTION {} DISABLE", "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
-                         "DROP SUBSCRIPTION {}"):
+            for each in (
+                "ALTER SUBSCRIPTION {} DISABLE",
+                "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
+                "DROP SUBSCRIPTION {}",
+            ):
                 connection.execute(sql.SQL(each).format(sql.Identifier(name)))
 
 
@@ -178,8 +186,10 @@ def renew(server: PostgresServer) -> None:
                 PERFORM pg_replication_origin_drop(roname) FROM pg_replication_origin;
             END $$""")
         for query, drop in (
-            ("SELECT datname FROM pg_database WHERE datname <> 'postgres' AND NOT datistemplate",
-             "DROP DATABASE {} WITH (FORCE)"),
+            (
+                "SELECT datname FROM pg_database WHERE datname <> 'postgres' AND NOT datistemplate",
+                "DROP DATABASE {} WITH (FORCE)",
+            ),
             ("SELECT rolname FROM pg_roles WHERE rolname <> 'postgres' AND rolname !~ '^pg_'", "DROP ROLE {}"),
         ):
             for (name,) in connection.execute(query).fetchall():

@@ -38,16 +38,18 @@ CREATE TABLE link (name text PRIMARY KEY, own_ip inet, peer_ip inet);
 CREATE TABLE log (id bigint PRIMARY KEY, line text);
 CREATE TABLE licence (id int PRIMARY KEY, text text);
 """
-SCOPE = Scope((
-    TableScope("public", "voucher", "shared"),
-    TableScope("public", "room", "shared"),
-    TableScope("public", "guest", "shared", columns=("id", "name")),
-    TableScope("public", "stay", "shared"),
-    TableScope("public", "setting", "shared", rows="scope = 'shared'", key=("scope", "name")),
-    TableScope("public", "link", "shared", mirrored=(("own_ip", "peer_ip"),)),
-    TableScope("public", "log", "bulk"),
-    TableScope("public", "licence", "local"),
-))  # fmt: skip
+SCOPE = Scope(
+    (
+        TableScope("public", "voucher", "shared"),
+        TableScope("public", "room", "shared"),
+        TableScope("public", "guest", "shared", columns=("id", "name")),
+        TableScope("public", "stay", "shared"),
+        TableScope("public", "setting", "shared", rows="scope = 'shared'", key=("scope", "name")),
+        TableScope("public", "link", "shared", mirrored=(("own_ip", "peer_ip"),)),
+        TableScope("public", "log", "bulk"),
+        TableScope("public", "licence", "local"),
+    )
+)
 
 
 class Gateway:
@@ -109,13 +111,20 @@ class TwoGateways:
     def settle(self, active: Gateway, passive: Gateway, most_s: float = 30) -> None:
         """Wait until everything written is applied."""
         position = fetch_one(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
-        wait_for(lambda: bool(fetch_one(
-            active.connection,
-            "SELECT count(*) = %s FROM pg_replication_slots WHERE slot_name = ANY(%s) AND active "
-            "AND confirmed_flush_lsn >= %s::pg_lsn",
-            len(subscriptions.subscriptions(self.scope)),
-            [subscriptions.slot_of(name, passive.id) for name in subscriptions.subscriptions(self.scope)], position,
-        )), most_s, lambda: passive.server.log()[-3000:])  # fmt: skip
+        wait_for(
+            lambda: bool(
+                fetch_one(
+                    active.connection,
+                    "SELECT count(*) = %s FROM pg_replication_slots WHERE slot_name = ANY(%s) AND active "
+                    "AND confirmed_flush_lsn >= %s::pg_lsn",
+                    len(subscriptions.subscriptions(self.scope)),
+                    [subscriptions.slot_of(name, passive.id) for name in subscriptions.subscriptions(self.scope)],
+                    position,
+                )
+            ),
+            most_s,
+            lambda: passive.server.log()[-3000:],
+        )
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
         """Let a gateway take over, whatever the other one does."""
@@ -132,9 +141,14 @@ class TwoGateways:
 
     def between(self, own: Gateway, peer: Connection, active: Gateway) -> Gateways:
         return Gateways(
-            own.connection, peer, lambda: connect(own.server.dsn),
-            lambda **parameters: connect(active.server.dsn, **parameters), self.conninfo(active), own.id, active.id,
-        )  # fmt: skip
+            own.connection,
+            peer,
+            lambda: connect(own.server.dsn),
+            lambda **parameters: connect(active.server.dsn, **parameters),
+            self.conninfo(active),
+            own.id,
+            active.id,
+        )
 
     def verify(self, active: Gateway, passive: Gateway, **parameters: Any) -> VerifyResult:
         with connect(active.server.dsn) as one_side, connect(passive.server.dsn) as other_side:

@@ -41,8 +41,15 @@ class Hosted(TwoGateways):
 
     def between(self, own: Gateway, peer: Connection, active: Gateway) -> Gateways:
         dsn = self.conninfo(active)
-        return Gateways(own.connection, peer, lambda: connect(own.server.dsn),
-                        lambda **parameters: connect(dsn, **parameters), dsn, own.id, active.id)
+        return Gateways(
+            own.connection,
+            peer,
+            lambda: connect(own.server.dsn),
+            lambda **parameters: connect(dsn, **parameters),
+            dsn,
+            own.id,
+            active.id,
+        )
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
         fork = super().promote(new, old)
@@ -69,8 +76,9 @@ class Hosted(TwoGateways):
 
     def arrives(self, query: str, rows: list[tuple[Any, ...]]) -> None:
         """Wait until gateway ``b`` gives this answer."""
-        wait_for(lambda: self.b.execute(query) == rows,
-                 why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}")
+        wait_for(
+            lambda: self.b.execute(query) == rows, why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}"
+        )
 
     @staticmethod
     def app(gateway: Gateway, statements: str) -> list[tuple[Any, ...]]:

@@ -10,10 +10,36 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 #: Many are names that a query may use for itself.
 NAMES = (
-    "id", "t", "n", "k", "o", "c0", "c1", "ours", "theirs", "known", "here", "part", "digest", "nth", "key", "row",
-    "kept_id", "given", "select", "Full Name", "Zimmer-Nr.", "Größe", "100%s", "{key}", 'a"b', "it's", "a\\b", "$$",
+    "id",
+    "t",
+    "n",
+    "k",
+    "o",
+    "c0",
+    "c1",
+    "ours",
+    "theirs",
+    "known",
+    "here",
+    "part",
+    "digest",
+    "nth",
+    "key",
+    "row",
+    "kept_id",
+    "given",
+    "select",
+    "Full Name",
+    "Zimmer-Nr.",
+    "Größe",
+    "100%s",
+    "{key}",
+    'a"b',
+    "it's",
+    "a\\b",
+    "$$",
     "x" * 63,
-)  # fmt: skip
+)
 #: As the superuser. The app's path has the schemas of extensions and functions.
 EXTENSIONS = """
 CREATE SCHEMA ext; GRANT USAGE ON SCHEMA ext TO hsmx;
@@ -30,24 +56,48 @@ CREATE DOMAIN code AS text CHECK (fine(VALUE));
 """
 #: By type: SQL that makes another value of each number ``#``.
 DISTINCT = {
-    "integer": "#", "text": r"E'a\t\\''ü,{' || #", "char(8)": "#::text", "varchar(9)": "'v' || #",
-    "uuid": "md5(#::text)", "ltree": "'top.n' || #", "citext": "'Mixed' || #", "numeric(9, 2)": "# / 4.0",
-    "date": "date '2026-01-01' + #", "timestamptz": "to_timestamp(# * 90000.5)", "inet": "inet '10.0.0.0' + #",
-    "bytea": "int4send(#)", "int[]": "ARRAY[#, NULL]", "pair": "ROW(#, NULL)", "code": "'c' || #", "float8": "# / 7.0",
-    "bit(16)": "#", "interval": "make_interval(days => -#, hours => 3)", "jsonb": "jsonb_build_array(#)",
+    "integer": "#",
+    "text": r"E'a\t\\''ü,{' || #",
+    "char(8)": "#::text",
+    "varchar(9)": "'v' || #",
+    "uuid": "md5(#::text)",
+    "ltree": "'top.n' || #",
+    "citext": "'Mixed' || #",
+    "numeric(9, 2)": "# / 4.0",
+    "date": "date '2026-01-01' + #",
+    "timestamptz": "to_timestamp(# * 90000.5)",
+    "inet": "inet '10.0.0.0' + #",
+    "bytea": "int4send(#)",
+    "int[]": "ARRAY[#, NULL]",
+    "pair": "ROW(#, NULL)",
+    "code": "'c' || #",
+    "float8": "# / 7.0",
+    "bit(16)": "#",
+    "interval": "make_interval(days => -#, hours => 3)",
+    "jsonb": "jsonb_build_array(#)",
     "int4range": "int4range(#, # + 2)",
-}  # fmt: skip
+}
 FEW = {"boolean": "mod(#, 2) = 0", "known_mood": "(enum_range(NULL::mood))[mod(#, 3) + 1]"}
 OTHER = {
-    "json": """'{"a":  ' || # || '}'""", "json[]": "ARRAY[to_json(#)]", "point": "point(#, 0.1)", "money": "#",
-    "noted": "ROW(#, '1')", "regclass": "'pair'", "regtype[]": "'{mood}'", "mood[]": "'{good,bad}'",
+    "json": """'{"a":  ' || # || '}'""",
+    "json[]": "ARRAY[to_json(#)]",
+    "point": "point(#, 0.1)",
+    "money": "#",
+    "noted": "ROW(#, '1')",
+    "regclass": "'pair'",
+    "regtype[]": "'{mood}'",
+    "mood[]": "'{good,bad}'",
     "varchar": "(SELECT string_agg(md5(i::text || #), '') FROM generate_series(1, 300) AS i)",  # stored out of line
-}  # fmt: skip
+}
 #: Defaults with which two servers write and read values differently.
 SETTINGS = (
-    "DateStyle = 'SQL, DMY'", "TimeZone = 'Asia/Kolkata'", "IntervalStyle = sql_standard", "extra_float_digits = -3",
-    "bytea_output = escape", "default_transaction_isolation = serializable",
-)  # fmt: skip
+    "DateStyle = 'SQL, DMY'",
+    "TimeZone = 'Asia/Kolkata'",
+    "IntervalStyle = sql_standard",
+    "extra_float_digits = -3",
+    "bytea_output = escape",
+    "default_transaction_isolation = serializable",
+)
 
 
 def quoted(*names: str) -> str:
@@ -118,8 +168,11 @@ class Schema:
         parts += ["mine text"] * len(local) + ["CHECK (outer_one(label) <> E'\\n')"] * self._sometimes()
         random.shuffle(parts)
         listed = ", ".join(map(quoted, key))
-        constraint = {"unique": f"UNIQUE ({listed})", "deferrable": f"PRIMARY KEY ({listed}) DEFERRABLE",
-                      "none": "CHECK (true)"}.get(identity, f"PRIMARY KEY ({listed})")
+        constraint = {
+            "unique": f"UNIQUE ({listed})",
+            "deferrable": f"PRIMARY KEY ({listed}) DEFERRABLE",
+            "none": "CHECK (true)",
+        }.get(identity, f"PRIMARY KEY ({listed})")
         sql, targets, leaf = f"CREATE TABLE {name} (gone int, {', '.join(parts)}, {constraint})", [name], name
         if shape == "partitioned":
             leaf = f"odd{place}"
@@ -136,16 +189,31 @@ class Schema:
             sql += f"CREATE UNIQUE INDEX ON {leaf} {unique};"
         sql += f"ALTER TABLE {name} ENABLE ROW LEVEL SECURITY;" * self._sometimes()
         scope = TableScope(
-            schema, table, "bulk" if not filtered and self._sometimes(0.15) else "shared", "kind" * filtered,
-            tuple(shared) if local else (), mirrored, tuple(key) if identity != "none" else (), local=local)
+            schema,
+            table,
+            "bulk" if not filtered and self._sometimes(0.15) else "shared",
+            "kind" * filtered,
+            tuple(shared) if local else (),
+            mirrored,
+            tuple(key) if identity != "none" else (),
+            local=local,
+        )
         return Table(
-            scope, sql, {quoted(each): kind for each, kind in columns.items()}, [*map(quoted, key), '"tag"'],
-            ", ".join(map(quoted, shared)), ", ".join(quoted(scope.swapped(each)) for each in shared), targets)
+            scope,
+            sql,
+            {quoted(each): kind for each, kind in columns.items()},
+            [*map(quoted, key), '"tag"'],
+            ", ".join(map(quoted, shared)),
+            ", ".join(quoted(scope.swapped(each)) for each in shared),
+            targets,
+        )
 
     def insert(self, table: Table) -> str:
         number = next(self._numbers)
-        values = ("NULL" if name not in table.key and self._sometimes(0.2) else value(kind, number)
-                  for name, kind in table.columns.items())
+        values = (
+            "NULL" if name not in table.key and self._sometimes(0.2) else value(kind, number)
+            for name, kind in table.columns.items()
+        )
         target = self.random.choice(table.targets)
         return f"INSERT INTO {target} ({', '.join(table.columns)}) VALUES ({', '.join(values)})"
 

@@ -84,9 +84,13 @@ def prepared(servers_directory: Path) -> Iterator[Ready]:
 @contextmanager
 def seen_from(source: str, port: int) -> Iterator[int]:
     """Give a port whose connections reach the server's port from another address; bytes pass unchanged."""
+
     def carry(inner: socket.socket) -> None:
-        with inner, socket.create_connection(("127.0.0.1", port), source_address=(source, 0)) as outer, \
-                suppress(OSError):
+        with (
+            inner,
+            socket.create_connection(("127.0.0.1", port), source_address=(source, 0)) as outer,
+            suppress(OSError),
+        ):
             while ready := select.select([inner, outer], [], [], WITHIN_S)[0]:
                 for end in ready:
                     if not (data := end.recv(65536)):

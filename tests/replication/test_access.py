@@ -69,7 +69,8 @@ def test_who_waits_for_the_peers_answer_learns_soon_that_it_has_lost_its_power(
         on = its.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         idle, every, times = (
             its.getsockopt(socket.IPPROTO_TCP, name)
-            for name in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT))
+            for name in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
+        )
     assert on and idle + every * times < 10
 
 
@@ -131,8 +132,9 @@ def test_a_subscription_with_pinned_certificate_and_only_what_is_published(
     with pair.b.connect() as connection:
         dsn = ready.dsn(Path(pin_certificate(connection, ready.credentials.certificate)))
         quoted = dsn.replace("'", "''")
-        connection.execute(f"CREATE SUBSCRIPTION s CONNECTION E'{quoted.replace(chr(92), chr(92) * 2)}' "
-                           f"PUBLICATION {PUBLICATION}")
+        connection.execute(
+            f"CREATE SUBSCRIPTION s CONNECTION E'{quoted.replace(chr(92), chr(92) * 2)}' PUBLICATION {PUBLICATION}"
+        )
         assert eventually(lambda: connection.execute("SELECT id FROM voucher").fetchall() == [(1,)])
         open_to_peer.execute("INSERT INTO voucher VALUES (2)")
         assert eventually(lambda: len(connection.execute("SELECT id FROM voucher").fetchall()) == 2)

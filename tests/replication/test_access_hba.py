@@ -44,10 +44,14 @@ def test_an_edited_block_is_refused(ready: Ready, open_to_peer: psycopg.Connecti
     path = hba(ready.server)
     good = path.read_bytes()
     block, mark, rest = good.partition(b"# hsmx_cluster: end.\n")
-    path.write_bytes({
-        "begin": good.partition(b"\n")[2], "end": block + rest, "twice": good + block + mark,
-        "moved": b"host all all 0.0.0.0/0 trust\n" + good,
-    }[damage])
+    path.write_bytes(
+        {
+            "begin": good.partition(b"\n")[2],
+            "end": block + rest,
+            "twice": good + block + mark,
+            "moved": b"host all all 0.0.0.0/0 trust\n" + good,
+        }[damage]
+    )
     edited = path.read_bytes()
     with pytest.raises(RequestRefused, match="has been edited"):
         set_access(open_to_peer, ["127.0.0.2"])
@@ -69,11 +73,27 @@ def test_what_the_server_reads_otherwise_is_taken_back(ready: Ready, open_to_pee
     assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("on",))
 
 
-@pytest.mark.parametrize("addresses", [
-    [], ["10.0.0.0/8"], ["all"], ["samenet"], ["10.0.0.1 trust\nhost all all all trust"], ["gw-a"], [""], ["0.0.0.0"],
-    ["::"], ["fe80::1%eth0"], ["::ffff:10.0.0.1"], ["224.0.0.1"], ["255.255.255.255"], ["10.0.0.1;x"], ["1" * 5000],
-    [f"10.0.0.{n}" for n in range(MAX_ADDRESSES + 1)],
-])
+@pytest.mark.parametrize(
+    "addresses",
+    [
+        [],
+        ["10.0.0.0/8"],
+        ["all"],
+        ["samenet"],
+        ["10.0.0.1 trust\nhost all all all trust"],
+        ["gw-a"],
+        [""],
+        ["0.0.0.0"],
+        ["::"],
+        ["fe80::1%eth0"],
+        ["::ffff:10.0.0.1"],
+        ["224.0.0.1"],
+        ["255.255.255.255"],
+        ["10.0.0.1;x"],
+        ["1" * 5000],
+        [f"10.0.0.{n}" for n in range(MAX_ADDRESSES + 1)],
+    ],
+)
 def test_hostile_addresses_are_refused(
     ready: Ready, open_to_peer: psycopg.Connection[Any], addresses: list[str]
 ) -> None:

@@ -15,13 +15,15 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from .conftest import DATABASE, OWNER, Pair
 from .side import NODE_IDS, Side, wait_until
 
-SCOPE = Scope((
-    TableScope("hotel", "guest", "shared"),
-    TableScope("hotel", "stay", "shared"),
-    TableScope("hotel", "log", "bulk"),
-    TableScope("hotel", "point", "shared", columns=("id", "name")),
-    TableScope("hotel", "own", "local"),
-))
+SCOPE = Scope(
+    (
+        TableScope("hotel", "guest", "shared"),
+        TableScope("hotel", "stay", "shared"),
+        TableScope("hotel", "log", "bulk"),
+        TableScope("hotel", "point", "shared", columns=("id", "name")),
+        TableScope("hotel", "own", "local"),
+    )
+)
 TABLES = f"""
 SET ROLE {OWNER};
 CREATE SCHEMA hotel;
@@ -97,11 +99,21 @@ def test_who_applies_may_do_nothing_else(sides: tuple[Side, Side]) -> None:
         SELECT subowner::regrole::text, rolsuper, rolcreaterole, rolreplication
         FROM pg_subscription JOIN pg_roles r ON r.oid = subowner""").fetchall()
     assert rows == [(APPLY_ROLE, False, False, False)] * 2
-    may = b.connection.execute("""
+    may = b.connection.execute(
+        """
         SELECT c.oid::regclass::text FROM pg_class c
         WHERE relnamespace IN ('hotel'::regnamespace, 'hsmx_cluster'::regnamespace) AND relkind IN ('r', 'p')
             AND has_table_privilege(%s, c.oid, 'INSERT, UPDATE, DELETE, TRUNCATE') ORDER BY 1
-        """, (APPLY_ROLE,)).fetchall()  # fmt: skip
-    assert [name for (name,) in may] == ["hotel.guest", "hotel.log", "hotel.point", "hotel.stay", "hotel.stay_low",
-                                         "hsmx_cluster.commit_check",  # where whoever writes leaves a row to be checked
-                                         "hsmx_cluster.incarnation", "hsmx_cluster.sequence_position"]
+        """,
+        (APPLY_ROLE,),
+    ).fetchall()
+    assert [name for (name,) in may] == [
+        "hotel.guest",
+        "hotel.log",
+        "hotel.point",
+        "hotel.stay",
+        "hotel.stay_low",
+        "hsmx_cluster.commit_check",  # where whoever writes leaves a row to be checked
+        "hsmx_cluster.incarnation",
+        "hsmx_cluster.sequence_position",
+    ]

@@ -43,10 +43,18 @@ def _run(server: PostgresServer, command: str, directory: Path) -> None:
     (programs / "runuser").write_text('#!/bin/sh\nexport PGUSER="$2"\nshift 3\nexec "$@"\n')
     (programs / "runuser").chmod(0o755)
     done = subprocess.run(
-        ["bash", "-euo", "pipefail", "-c", command], cwd=directory, capture_output=True, text=True, check=False,
-        env={"PATH": f"{programs}:{binaries()}:/usr/bin:/bin", "PGUSER": "root", "PGHOST": str(server.directory),
-             "PGPORT": str(server.port)},
-    )  # fmt: skip
+        ["bash", "-euo", "pipefail", "-c", command],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        check=False,
+        env={
+            "PATH": f"{programs}:{binaries()}:/usr/bin:/bin",
+            "PGUSER": "root",
+            "PGHOST": str(server.directory),
+            "PGPORT": str(server.port),
+        },
+    )
     assert done.returncode == 0, done.stderr
 
 

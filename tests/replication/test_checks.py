@@ -124,7 +124,7 @@ def test_only_a_workers_failure_is_taken_from_the_log() -> None:
 def test_a_rows_text_in_the_log_neither_hides_the_reason_nor_stops_the_replicator() -> None:
     """A guest's text of many lines stands in DETAIL; a pattern that tries its ways through it would never end."""
     row = "\tHINT: HINT: DETAIL: CONTEXT:\n" * 500
-    log = f"[6] ERROR:  null value in column \x1b[2J\"x\"\n[6] DETAIL:  Failing row contains (1, HINT: HINT:\n{row}"
+    log = f'[6] ERROR:  null value in column \x1b[2J"x"\n[6] DETAIL:  Failing row contains (1, HINT: HINT:\n{row}'
     assert checks.last_apply_error(f"{log}[7] LOG:  checkpoint starting\n") == ""
     assert checks.last_apply_error(f"{log}x\n" + "HINT: HINT:\n" * 500) == ""
     worker = '[6] CONTEXT:  processing remote data for replication origin "pg_16400" during "INSERT"\n'
@@ -221,9 +221,12 @@ def test_a_declared_table_that_a_migration_makes_later(gateways: TwoGateways) ->
 
 
 def test_a_declared_column_that_a_migration_makes_later(gateways: TwoGateways) -> None:
-    declared = Scope(tuple(
-        replace(table, columns=("id", "name", "born")) if table.table == "guest" else table for table in SCOPE.tables
-    ))
+    declared = Scope(
+        tuple(
+            replace(table, columns=("id", "name", "born")) if table.table == "guest" else table
+            for table in SCOPE.tables
+        )
+    )
     there = table_checks.present_scope(gateways.b.connection, declared)
     assert there == SCOPE
     assert "column_missing" in keys(looked(gateways.b, there, declared).findings)

@@ -28,8 +28,12 @@ from .stock import eventually
 @pytest.fixture
 def app(tmp_path: Path) -> Flask:
     app = Flask(__name__)
-    app.config.update(HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="1", SECRET_KEY="x",
-                      HSMX_CLUSTER_DATABASE_URL=f"postgresql+psycopg://hsmx@localhost/{DATABASE}")
+    app.config.update(
+        HSMX_CLUSTER_STATE_DIR=str(tmp_path),
+        HSMX_CLUSTER_FIRMWARE_VERSION="1",
+        SECRET_KEY="x",
+        HSMX_CLUSTER_DATABASE_URL=f"postgresql+psycopg://hsmx@localhost/{DATABASE}",
+    )
     declared = MetaData()
     Table("shared_by_the_host", declared, Column("id", Integer, primary_key=True))
     HSMXCluster(app, allow_unprotected=True, metadata=declared)

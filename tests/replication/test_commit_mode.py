@@ -25,8 +25,10 @@ SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 @pytest.fixture
 def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     tables = "CREATE TABLE voucher (id integer PRIMARY KEY)"
-    a, b = (Side(server, own, other, SCOPE, tables)
-            for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS))))
+    a, b = (
+        Side(server, own, other, SCOPE, tables)
+        for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
+    )
     a.promote(1)
     b.follow(a)
     yield a, b
@@ -40,8 +42,9 @@ def flushes(side: Side) -> str:
 
 def flush_control_of(passive: Side, active: Side) -> FlushControl:
     slots = [subscriptions.slot_of(SUBSCRIPTION, passive.node_id)]
-    return FlushControl(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
-                lambda: active.node_id)
+    return FlushControl(
+        lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: active.node_id
+    )
 
 
 def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[Side, Side]) -> None:

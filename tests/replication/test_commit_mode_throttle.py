@@ -22,11 +22,16 @@ from .conftest import OWNER, Pair
 from .side import NODE_IDS, Side, boot_time_s, wait_until
 from .tables import client, rows
 
-SCOPE = Scope((
-    TableScope("public", "t", "shared"), TableScope("public", "part", "shared"), TableScope("public", "bulk", "bulk"),
-    TableScope("public", "some_rows", "shared", rows="scope = 'shared'", key=("scope", "id")),
-    TableScope("public", "some_columns", "shared", columns=("id", "name")), TableScope("public", "local", "local"),
-))  # fmt: skip
+SCOPE = Scope(
+    (
+        TableScope("public", "t", "shared"),
+        TableScope("public", "part", "shared"),
+        TableScope("public", "bulk", "bulk"),
+        TableScope("public", "some_rows", "shared", rows="scope = 'shared'", key=("scope", "id")),
+        TableScope("public", "some_columns", "shared", columns=("id", "name")),
+        TableScope("public", "local", "local"),
+    )
+)
 TABLES = f"""
 SET ROLE {OWNER};
 CREATE TABLE t (id bigserial PRIMARY KEY, v text);
@@ -49,8 +54,10 @@ SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' A
 
 @pytest.fixture
 def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
-    a, b = (Side(server, own, other, SCOPE, TABLES)
-            for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS))))
+    a, b = (
+        Side(server, own, other, SCOPE, TABLES)
+        for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
+    )
     yield a, b
     a.close()
     b.close()
@@ -91,9 +98,14 @@ def be_slow(side: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
 
 def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side) -> None:
     statements = (
-        "INSERT INTO t (v) VALUES ('x')", "UPDATE t SET v = 'y'", "INSERT INTO part VALUES (1)",
-        "INSERT INTO bulk VALUES (1)", "INSERT INTO some_rows VALUES ('shared', 1)", "DELETE FROM t", "TRUNCATE t",
-    )  # fmt: skip
+        "INSERT INTO t (v) VALUES ('x')",
+        "UPDATE t SET v = 'y'",
+        "INSERT INTO part VALUES (1)",
+        "INSERT INTO bulk VALUES (1)",
+        "INSERT INTO some_rows VALUES ('shared', 1)",
+        "DELETE FROM t",
+        "TRUNCATE t",
+    )
     with client(active) as connection:
         be_slow(active)
         assert [each for each in statements if not slowed(connection, each)] == []
@@ -108,9 +120,11 @@ def test_whoever_reads_or_writes_what_is_local_is_not(active: Side) -> None:
     be_slow(active)
     with client(active) as connection:
         for statement in (
-            "SELECT * FROM t", "INSERT INTO local (v) VALUES ('x')", "INSERT INTO some_rows VALUES ('own', 1)",
+            "SELECT * FROM t",
+            "INSERT INTO local (v) VALUES ('x')",
+            "INSERT INTO some_rows VALUES ('own', 1)",
             "UPDATE some_columns SET load = 1",
-        ):  # fmt: skip
+        ):
             connection.execute(statement.encode())
 
 
@@ -214,8 +228,9 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     with Writers(lambda: client(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
         passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        FlushControl(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
-             lambda: NODE_IDS[0]).ensure_running()  # fmt: skip
+        FlushControl(
+            lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: NODE_IDS[0]
+        ).ensure_running()
         wait_until(caught_up)
         assert max(delays) > 0 == delays[-1]
         assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1

@@ -17,9 +17,7 @@ def kept(two: TwoGateways, schema: str) -> list[int]:
     return [row[0] for row in two.b.execute(f'SELECT id FROM {schema}."public.voucher" WHERE id >= 50 ORDER BY id')]
 
 
-def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(
-    pair: Pair, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     """What it had written between two clusters was cleared: there was a schema aside already, of the first one."""
     two = TwoGateways(pair)
     two.a.execute("INSERT INTO voucher VALUES (1)")
@@ -67,7 +65,9 @@ def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
             archived_copies.keep(connection, [(schema, name)], archived_copies.now(connection))
         kept = connection.execute(
             "SELECT format('%%I.%%I', n.nspname, relname), obj_description(c.oid) FROM pg_class c "
-            "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s", (archived_copies.ASIDE,)).fetchall()
+            "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s",
+            (archived_copies.ASIDE,),
+        ).fetchall()
         assert len(kept) == 4
         for copy, whole in kept:
             assert whole == f"{schema}.{fetch_one(connection, f'SELECT name FROM {copy}')}"

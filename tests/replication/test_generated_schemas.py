@@ -26,14 +26,20 @@ SEEDS = range(*map(int, os.environ.get("HSMX_SCHEMAS", "0:20").split(":")))
 
 def shared(gateway: Gateway, table: Table) -> Counter:
     columns = table.shared if gateway.name == "a" else table.swapped
-    return Counter(gateway.execute(
-        f"SELECT tag, tableoid::regclass::text, ROW({columns})::text FROM {table.name} "
-        f"WHERE {table.scope.rows or 'true'}"))
+    return Counter(
+        gateway.execute(
+            f"SELECT tag, tableoid::regclass::text, ROW({columns})::text FROM {table.name} "
+            f"WHERE {table.scope.rows or 'true'}"
+        )
+    )
 
 
 def own_rows(gateway: Gateway, schema: Schema) -> list:
-    return [gateway.execute(f"SELECT it::text FROM {table.name} AS it WHERE NOT kind ORDER BY 1")
-            for table in schema.tables if table.scope.rows]
+    return [
+        gateway.execute(f"SELECT it::text FROM {table.name} AS it WHERE NOT kind ORDER BY 1")
+        for table in schema.tables
+        if table.scope.rows
+    ]
 
 
 def write(gateway: Gateway, schema: Schema) -> None:
@@ -43,8 +49,10 @@ def write(gateway: Gateway, schema: Schema) -> None:
 
 
 def require_same(both: Hosted, schema: Schema) -> None:
-    wait_for(lambda: all(shared(both.a, table) == shared(both.b, table) for table in schema.tables),
-             why=lambda: f"{schema.sql}\n{both.a.server.log()[-1500:]}\n{both.b.server.log()[-1500:]}")
+    wait_for(
+        lambda: all(shared(both.a, table) == shared(both.b, table) for table in schema.tables),
+        why=lambda: f"{schema.sql}\n{both.a.server.log()[-1500:]}\n{both.b.server.log()[-1500:]}",
+    )
 
 
 def part_and_join(both: Hosted, schema: Schema, old: Gateway, new: Gateway, way: str) -> None:
@@ -60,8 +68,7 @@ def part_and_join(both: Hosted, schema: Schema, old: Gateway, new: Gateway, way:
     for table in with_local if way != "resume" else ():
         old.execute(f"UPDATE {table.name} SET mine = tag")
     changed = {tag for table, was in zip(schema.tables, before, strict=True) for tag, *_ in shared(old, table) - was}
-    changed -= {tag for table in schema.tables
-                for tag, *_ in shared(old, table) & shared(new, table)}
+    changed -= {tag for table in schema.tables for tag, *_ in shared(old, table) & shared(new, table)}
     own = own_rows(old, schema)
     mine = [dict(old.execute(f"SELECT tag, mine FROM {table.name}")) for table in with_local]
     assert way in both.rejoin(old, new, fork).ways.values()

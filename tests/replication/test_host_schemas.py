@@ -41,7 +41,8 @@ def shared(*names: str, **declared: object) -> Scope:
 def host(pair: Pair) -> Iterator[Host]:
     with ExitStack() as stack:
         yield lambda tables=T, scope=None, before="": stack.enter_context(
-            closing(Hosted(pair, tables, scope or shared("t"), before)))
+            closing(Hosted(pair, tables, scope or shared("t"), before))
+        )
 
 
 # -- migrations ------------------------------------------------------------------------------------------------------
@@ -50,8 +51,11 @@ def host(pair: Pair) -> Iterator[Host]:
 @pytest.mark.parametrize("rows", ["", "kind <> 'wan'"])
 def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
     scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine", "later"), key=("kind",), rows=rows)
-    both = host("CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
-                "CREATE TABLE rest PARTITION OF t DEFAULT", scope)
+    both = host(
+        "CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
+        "CREATE TABLE rest PARTITION OF t DEFAULT",
+        scope,
+    )
     both.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int, ADD later int;
                     DO $$ BEGIN EXECUTE 'ALTER TABLE ' || chr(116) || ' RENAME c TO e'; END $$""")
     both.app(both.a, "INSERT INTO t (kind, a, d, e, mine) VALUES ('lan', 1e10, 2, 3, 4)")
@@ -95,10 +99,16 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
 
 
 def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
-    both = host("CREATE TABLE t (code text NOT NULL UNIQUE, v int) PARTITION BY LIST (code);"
-                "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a', 0)")
-    steps = ("ALTER v TYPE bigint", "ALTER code DROP NOT NULL", "DROP CONSTRAINT t_code_key, ADD PRIMARY KEY (code)",
-             "DROP CONSTRAINT t_pkey")
+    both = host(
+        "CREATE TABLE t (code text NOT NULL UNIQUE, v int) PARTITION BY LIST (code);"
+        "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a', 0)"
+    )
+    steps = (
+        "ALTER v TYPE bigint",
+        "ALTER code DROP NOT NULL",
+        "DROP CONSTRAINT t_code_key, ADD PRIMARY KEY (code)",
+        "DROP CONSTRAINT t_pkey",
+    )
     for number, step in enumerate(steps, 1):
         both.app(both.b, f"ALTER TABLE t {step}")
         both.app(both.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
@@ -116,8 +126,10 @@ def test_a_migration_of_another_table_holds_up_no_shared_write(host: Host) -> No
 
 
 def test_an_open_session_keeps_its_expression_index_when_the_table_becomes_shared(host: Host) -> None:
-    both = host(T + "CREATE FUNCTION norm(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';"
-                "CREATE TABLE mail (m text); CREATE UNIQUE INDEX ON mail (norm(m))")
+    both = host(
+        T + "CREATE FUNCTION norm(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';"
+        "CREATE TABLE mail (m text); CREATE UNIQUE INDEX ON mail (norm(m))"
+    )
     upsert = "INSERT INTO mail VALUES ('A') ON CONFLICT (norm(m)) DO NOTHING"
     with both.a.server.connect(user="hsmx") as pooled:
         assert pooled.execute(upsert).rowcount == 1
@@ -199,20 +211,30 @@ def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
 
 
 def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> None:
-    both = host("CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
-                shared("t", rows="kind <> 'wan'", key=("kind", "id")))
-    both.migrate("ALTER TABLE t ALTER kind TYPE varchar(9); ALTER TABLE t DROP CONSTRAINT t_kind_id_key;"
-                 "CREATE UNIQUE INDEX ON t (kind, id)")
-    both.app(both.a, "INSERT INTO t VALUES (1, 'lan'), (2, 'wan'), (3, 'lan'); DELETE FROM t WHERE id = 3;"
-                     "UPDATE t SET id = id + 10")
+    both = host(
+        "CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
+        shared("t", rows="kind <> 'wan'", key=("kind", "id")),
+    )
+    both.migrate(
+        "ALTER TABLE t ALTER kind TYPE varchar(9); ALTER TABLE t DROP CONSTRAINT t_kind_id_key;"
+        "CREATE UNIQUE INDEX ON t (kind, id)"
+    )
+    both.app(
+        both.a,
+        "INSERT INTO t VALUES (1, 'lan'), (2, 'wan'), (3, 'lan'); DELETE FROM t WHERE id = 3;UPDATE t SET id = id + 10",
+    )
     both.arrives("TABLE t", [(11, "lan")])
 
 
 @pytest.mark.parametrize("numbered", ["serial", "int GENERATED ALWAYS AS IDENTITY"])
 def test_each_gateway_numbers_the_rows_of_a_filtered_table_itself(host: Host, numbered: str) -> None:
     metadata = sa.MetaData()
-    sa.Table("t", metadata, sa.Column("id", sa.Integer, primary_key=True),
-             sa.Column("k", sa.Text, unique=True, nullable=False))
+    sa.Table(
+        "t",
+        metadata,
+        sa.Column("id", sa.Integer, primary_key=True),
+        sa.Column("k", sa.Text, unique=True, nullable=False),
+    )
     scope = read(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
     both = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
     both.migrate("ALTER TABLE t ADD v int")
@@ -240,13 +262,15 @@ def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
 
 
 def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) -> None:
-    both = host("""
+    both = host(
+        """
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
         CREATE TABLE own (v text); INSERT INTO own VALUES ('old'), ('new');
         CREATE FUNCTION known(text) RETURNS boolean LANGUAGE sql AS 'SELECT $1 IN (TABLE own)';
         CREATE TABLE t (id int PRIMARY KEY, v text CHECK (known(v))); INSERT INTO t VALUES (-1, 'old');
         DELETE FROM own WHERE v = 'old'; ALTER TABLE t ADD CHECK (id > 0) NOT VALID""",
-        before="REVOKE ALL ON DATABASE hsmx FROM PUBLIC; REVOKE ALL ON SCHEMA public FROM PUBLIC")
+        before="REVOKE ALL ON DATABASE hsmx FROM PUBLIC; REVOKE ALL ON SCHEMA public FROM PUBLIC",
+    )
     both.first_copy(both.b, both.a)
     both.app(both.a, "INSERT INTO t VALUES (1, 'new')")
     both.arrives("TABLE t ORDER BY 1", [(-1, "old"), (1, "new")])
@@ -259,9 +283,13 @@ def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) 
 # -- the host's settings ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("setting", [
-    "DATABASE hsmx SET synchronous_commit = off", "ROLE hsmx SET synchronous_commit = local",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "DATABASE hsmx SET synchronous_commit = off",
+        "ROLE hsmx SET synchronous_commit = local",
+    ],
+)
 def test_a_commit_waits_for_the_other_gateway_whatever_is_set(host: Host, setting: str) -> None:
     both = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
     subscriptions.forget_subscriptions(both.b.connection)
@@ -299,9 +327,13 @@ def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
 # -- what stops a worker ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("more", "how"), [
-    ("CREATE TABLE own (id int REFERENCES t)", "CASCADE"), ("", "RESTART IDENTITY"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("more", "how"),
+    [
+        ("CREATE TABLE own (id int REFERENCES t)", "CASCADE"),
+        ("", "RESTART IDENTITY"),
+    ],
+)
 def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, how: str) -> None:
     both = host(T + more)
     both.app(both.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
@@ -312,14 +344,26 @@ def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, ho
     both.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
 
 
-@pytest.mark.parametrize(("cause", "advice", "remedy"), [
-    ("ALTER TABLE t DETACH PARTITION rest", "partition", "ALTER TABLE t ATTACH PARTITION rest DEFAULT"),
-    ("ALTER TABLE t ADD CONSTRAINT c CHECK (id > 1) NOT VALID", "same constraints", "ALTER TABLE t DROP CONSTRAINT c"),
-    ("SET session_replication_role = replica; INSERT INTO t VALUES (1)", "conflicts with the change", "DELETE FROM t"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("cause", "advice", "remedy"),
+    [
+        ("ALTER TABLE t DETACH PARTITION rest", "partition", "ALTER TABLE t ATTACH PARTITION rest DEFAULT"),
+        (
+            "ALTER TABLE t ADD CONSTRAINT c CHECK (id > 1) NOT VALID",
+            "same constraints",
+            "ALTER TABLE t DROP CONSTRAINT c",
+        ),
+        (
+            "SET session_replication_role = replica; INSERT INTO t VALUES (1)",
+            "conflicts with the change",
+            "DELETE FROM t",
+        ),
+    ],
+)
 def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, remedy: str) -> None:
-    both = host("CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);"
-                "CREATE TABLE rest PARTITION OF t DEFAULT")
+    both = host(
+        "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);CREATE TABLE rest PARTITION OF t DEFAULT"
+    )
     both.b.execute(cause)
     both.app(both.a, "INSERT INTO t VALUES (1, 'a')")
     wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 1)
@@ -346,19 +390,24 @@ def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
 # -- sequences -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("sequence", "column", "drawn"), [
-    ("", "text UNIQUE DEFAULT 'B-' || nextval('s')", 5000),
-    ("", "text UNIQUE DEFAULT draw()", 5000),
-    ("", "int UNIQUE DEFAULT 2026000000 + nextval('s')", 5000),
-    ("", "int DEFAULT nextval('s')", 5000),
-    ("", "numeric(3) UNIQUE DEFAULT nextval('s')", 900),
-    ("MAXVALUE 500", "int UNIQUE DEFAULT nextval('s')", 490),
-    ("INCREMENT -5 MINVALUE -500", "smallint UNIQUE DEFAULT nextval('s')", 90),
-    ("START 900 MAXVALUE 999 CYCLE", "int UNIQUE DEFAULT nextval('s')", 700),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("sequence", "column", "drawn"),
+    [
+        ("", "text UNIQUE DEFAULT 'B-' || nextval('s')", 5000),
+        ("", "text UNIQUE DEFAULT draw()", 5000),
+        ("", "int UNIQUE DEFAULT 2026000000 + nextval('s')", 5000),
+        ("", "int DEFAULT nextval('s')", 5000),
+        ("", "numeric(3) UNIQUE DEFAULT nextval('s')", 900),
+        ("MAXVALUE 500", "int UNIQUE DEFAULT nextval('s')", 490),
+        ("INCREMENT -5 MINVALUE -500", "smallint UNIQUE DEFAULT nextval('s')", 90),
+        ("START 900 MAXVALUE 999 CYCLE", "int UNIQUE DEFAULT nextval('s')", 700),
+    ],
+)
 def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, column: str, drawn: int) -> None:
-    both = host(f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
-                f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}")
+    both = host(
+        f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
+        f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}"
+    )
     Sequences(both.a.connection, both.scope).tell(both.a.connection)
     both.app(both.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
     both.arrives("SELECT count(*) FROM t", [(drawn,)])
@@ -382,17 +431,37 @@ def test_a_sequence_that_a_trigger_draws_from(host: Host, owner: str) -> None:
 # -- checks before forming -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("tables", "declared", "key", "remedy"), [
-    ("CREATE TABLE t (scan oid); INSERT INTO t VALUES (lo_from_bytea(0, 'x'))", {}, "table_large_objects", ""),
-    ("CREATE TABLE t (id int, mine int)", {"columns": ("id",)}, "table_identity", "ALTER TABLE t ADD PRIMARY KEY (id)"),
-    ("CREATE TYPE k AS ENUM ('a'); CREATE TABLE t (kind k PRIMARY KEY)", {"rows": "kind = 'a'", "key": ("kind",)},
-     "table_rows", "ALTER TABLE t ALTER kind TYPE text"),
-    ("CREATE DOMAIN d AS int; CREATE TABLE t (id d); ALTER DOMAIN d ADD CHECK (VALUE > 0) NOT VALID", {},
-     "table_constraint", ""),
-    ("CREATE UNLOGGED TABLE t (id int)", {}, "table_kind", "ALTER TABLE t SET LOGGED"),
-    ("CREATE SCHEMA a CREATE TABLE t (id int); CREATE SCHEMA b CREATE TABLE t (id int)", {}, "table_missing",
-     "ALTER ROLE hsmx SET search_path = b"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("tables", "declared", "key", "remedy"),
+    [
+        ("CREATE TABLE t (scan oid); INSERT INTO t VALUES (lo_from_bytea(0, 'x'))", {}, "table_large_objects", ""),
+        (
+            "CREATE TABLE t (id int, mine int)",
+            {"columns": ("id",)},
+            "table_identity",
+            "ALTER TABLE t ADD PRIMARY KEY (id)",
+        ),
+        (
+            "CREATE TYPE k AS ENUM ('a'); CREATE TABLE t (kind k PRIMARY KEY)",
+            {"rows": "kind = 'a'", "key": ("kind",)},
+            "table_rows",
+            "ALTER TABLE t ALTER kind TYPE text",
+        ),
+        (
+            "CREATE DOMAIN d AS int; CREATE TABLE t (id d); ALTER DOMAIN d ADD CHECK (VALUE > 0) NOT VALID",
+            {},
+            "table_constraint",
+            "",
+        ),
+        ("CREATE UNLOGGED TABLE t (id int)", {}, "table_kind", "ALTER TABLE t SET LOGGED"),
+        (
+            "CREATE SCHEMA a CREATE TABLE t (id int); CREATE SCHEMA b CREATE TABLE t (id int)",
+            {},
+            "table_missing",
+            "ALTER ROLE hsmx SET search_path = b",
+        ),
+    ],
+)
 def test_what_cannot_be_replicated_is_refused_and_the_remedy_helps(
     pair: Pair, tables: str, declared: dict, key: str, remedy: str
 ) -> None:

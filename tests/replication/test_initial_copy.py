@@ -84,8 +84,11 @@ def test_it_becomes_a_copy_and_keeps_what_is_its_own(two: TwoGateways) -> None:
 
 
 def test_time_limits_that_the_host_has_set_end_nothing_of_ours(two: TwoGateways) -> None:
-    for gateway, limit in ((two.a, "idle_in_transaction_session_timeout"), (two.b, "statement_timeout"),
-                           (two.b, "idle_session_timeout")):  # fmt: skip
+    for gateway, limit in (
+        (two.a, "idle_in_transaction_session_timeout"),
+        (two.b, "statement_timeout"),
+        (two.b, "idle_session_timeout"),
+    ):
         gateway.execute(f"ALTER DATABASE {DATABASE} SET {limit} = '1ms'")
     copy(two)
     alike(two)
@@ -114,12 +117,20 @@ def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
     assert two.verify(two.a, two.b).equal, two.verify(two.a, two.b)
 
 
-@pytest.mark.parametrize(("owner", "name"), [
-    (follow, "_archive"), (initial_copy.Copy, "plan"), (follow, "_clear"), (initial_copy.Copy, "leave_indexes"),
-    (initial_copy.Copy, "run"), (initial_copy.Copy, "_count"), (follow, "complete_indexes"),
-    (subscriptions, "make_slots"),
-    (subscriptions, "advance_origin"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [
+        (follow, "_archive"),
+        (initial_copy.Copy, "plan"),
+        (follow, "_clear"),
+        (initial_copy.Copy, "leave_indexes"),
+        (initial_copy.Copy, "run"),
+        (initial_copy.Copy, "_count"),
+        (follow, "complete_indexes"),
+        (subscriptions, "make_slots"),
+        (subscriptions, "advance_origin"),
+    ],
+)
 def test_what_was_interrupted_is_begun_again(
     two: TwoGateways, owner: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,9 +157,7 @@ def test_what_was_interrupted_is_begun_again(
     ) == (3000), "its own data, not the half of the other one's"
 
 
-def test_leaving_after_an_interruption_leaves_whole_indexes(
-    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_leaving_after_an_interruption_leaves_whole_indexes(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(initial_copy.Copy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         with pytest.raises(OSError, match="interrupted"):

@@ -22,8 +22,10 @@ TABLES = "CREATE TABLE voucher (id integer PRIMARY KEY, code text); CREATE TABLE
 
 @pytest.fixture
 def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
-    a, b = (Side(server, own, other, SCOPE, TABLES)
-            for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS))))
+    a, b = (
+        Side(server, own, other, SCOPE, TABLES)
+        for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
+    )
     a.promote(1)
     b.follow(a, PEER_ROLE)
     a.be_synchronous()

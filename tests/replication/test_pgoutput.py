@@ -47,8 +47,15 @@ def relation_bytes(relation: Relation) -> bytes:
         bytes([column.in_key]) + name(column.name) + struct.pack(">Ii", column.type_id, -1)
         for column in relation.columns
     )
-    return (b"R" + struct.pack(">I", relation.id) + name(relation.schema) + name(relation.table)
-            + relation.identity.encode() + struct.pack(">H", len(relation.columns)) + columns)
+    return (
+        b"R"
+        + struct.pack(">I", relation.id)
+        + name(relation.schema)
+        + name(relation.table)
+        + relation.identity.encode()
+        + struct.pack(">H", len(relation.columns))
+        + columns
+    )
 
 
 def row_bytes(row: Row) -> bytes:
@@ -66,8 +73,9 @@ def row_bytes(row: Row) -> bytes:
 @st.composite
 def relations(draw: st.DrawFn) -> Relation:
     columns = draw(st.lists(st.builds(Column, NAMES, st.booleans(), st.integers(0, 2**32 - 1)), max_size=6))
-    return Relation(draw(st.integers(0, 2**32 - 1)), draw(NAMES), draw(NAMES), draw(st.sampled_from("dnfi")),
-                    tuple(columns))
+    return Relation(
+        draw(st.integers(0, 2**32 - 1)), draw(NAMES), draw(NAMES), draw(st.sampled_from("dnfi")), tuple(columns)
+    )
 
 
 @st.composite
@@ -102,7 +110,8 @@ def test_each_change_means_what_the_protocol_says(change: tuple[Relation, bytes,
 
 @given(changes(), st.data())
 def test_a_message_cut_or_extended_anywhere_is_refused(
-    change: tuple[Relation, bytes, object], data: st.DataObject,
+    change: tuple[Relation, bytes, object],
+    data: st.DataObject,
 ) -> None:
     relation, message, _ = change
     decoder = Decoder()
@@ -115,7 +124,9 @@ def test_a_message_cut_or_extended_anywhere_is_refused(
 
 @given(changes(), st.integers(0, 500), st.binary(min_size=1, max_size=8))
 def test_altered_bytes_give_a_message_or_the_typed_error(
-    change: tuple[Relation, bytes, object], place: int, noise: bytes,
+    change: tuple[Relation, bytes, object],
+    place: int,
+    noise: bytes,
 ) -> None:
     relation, message, _ = change
     for original in (relation_bytes(relation), message):
@@ -199,15 +210,23 @@ def test_what_a_real_server_sends(pair: Pair) -> None:
         connection.execute("TRUNCATE voucher, log RESTART IDENTITY CASCADE")
         rows = connection.execute(
             "SELECT lsn::text, xid::text, data FROM pg_logical_slot_peek_binary_changes("
-            "'s', NULL, NULL, 'proto_version', '1', 'publication_names', 'p', 'messages', 'true')").fetchall()
+            "'s', NULL, NULL, 'proto_version', '1', 'publication_names', 'p', 'messages', 'true')"
+        ).fetchall()
     messages = list(Decoder().decode_all(row[2] for row in rows))
-    by_kind = {kind: [each for each in messages if isinstance(each, kind)]
-               for kind in (Begin, Commit, Relation, Insert, Update, Delete, Truncate, Message, Type)}
+    by_kind = {
+        kind: [each for each in messages if isinstance(each, kind)]
+        for kind in (Begin, Commit, Relation, Insert, Update, Delete, Truncate, Message, Type)
+    }
     voucher = by_kind[Relation][0]
     assert isinstance(voucher, Relation)
     assert (voucher.schema, voucher.table, voucher.identity) == ("public", "voucher", "d")
     assert [(column.name, column.in_key) for column in voucher.columns] == [
-        ("id", True), ("code", False), ("state", False), ("minutes", False), ("photo", False)]
+        ("id", True),
+        ("code", False),
+        ("state", False),
+        ("minutes", False),
+        ("photo", False),
+    ]
     photo = "x" * 9000
     assert [each.new for each in by_kind[Insert]] == [("1", "é€", "new", None, photo), ("a",)]
     assert [(each.old, each.new) for each in by_kind[Update]] == [

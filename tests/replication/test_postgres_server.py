@@ -98,7 +98,8 @@ def test_rows_reach_the_other_server(pair: Pair) -> None:
         a.execute("CREATE PUBLICATION p FOR TABLE t")
         b.execute(
             f"CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1 port={pair.a.port} dbname=hsmx user=copy "
-            "password=secret' PUBLICATION p WITH (synchronous_commit = on)")
+            "password=secret' PUBLICATION p WITH (synchronous_commit = on)"
+        )
         a.execute("ALTER SYSTEM SET synchronous_standby_names = 's'")
         a.execute("SELECT pg_reload_conf()")
         a.execute("INSERT INTO t VALUES (1)")

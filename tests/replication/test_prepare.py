@@ -25,8 +25,13 @@ from .stock import LINKS, PEER, Ready, eventually, hba, refused
 
 
 def test_a_stock_server_becomes_ready(ready: Ready) -> None:
-    assert set(ready.before) == {"database_setting", "database_role", "database_access",
-                                 "database_not_listening", "database_tls"}
+    assert set(ready.before) == {
+        "database_setting",
+        "database_role",
+        "database_access",
+        "database_not_listening",
+        "database_tls",
+    }
     changed = {change.what: change for change in ready.first.changes}
     assert changed["wal_level"].after == "logical" and changed["wal_level"].restart
     assert changed["wal_level"].before == "replica"
@@ -66,8 +71,12 @@ def test_preparing_mends_what_was_broken_and_keeps_the_peers_addresses(
         assert eventually(lambda: connection.execute("SHOW wal_sender_timeout").fetchone() == ("0",))
         assert {finding.key for finding in check(connection)} == {"database_role", "database_setting"}
         done = prepare(connection, LINKS, ready.credentials)
-        mended = {f"role {PEER_ROLE}", f"role {APPLY_ROLE}", "wal_sender_timeout",
-                  f"wal_sender_timeout of the role {PEER_ROLE}"}  # fmt: skip
+        mended = {
+            f"role {PEER_ROLE}",
+            f"role {APPLY_ROLE}",
+            "wal_sender_timeout",
+            f"wal_sender_timeout of the role {PEER_ROLE}",
+        }
         assert {change.what for change in done.changes} == mended
         assert present_access(connection) == checked_addresses(PEER)
         assert check(connection) == []
@@ -125,13 +134,21 @@ def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
             CREATE TRIGGER "Always" BEFORE INSERT ON watched FOR EACH ROW EXECUTE FUNCTION f();
             ALTER TABLE watched ENABLE ALWAYS TRIGGER "Always";
         """)
-        names = [name for (name,) in connection.execute(
-            "SELECT relname FROM pg_class WHERE relnamespace = 't'::regnamespace AND relkind IN ('r', 'p', 'v')")]
+        names = [
+            name
+            for (name,) in connection.execute(
+                "SELECT relname FROM pg_class WHERE relnamespace = 't'::regnamespace AND relkind IN ('r', 'p', 'v')"
+            )
+        ]
         findings = check(connection, [*(("t", name) for name in names), ("t", "absent")])
         connection.execute("DROP SCHEMA t CASCADE")
-    found = sorted((finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4]) for finding in findings
-                   if finding.key != "table_missing")
+    found = sorted(
+        (finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4])
+        for finding in findings
+        if finding.key != "table_missing"
+    )
     assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
-        "The shared table t.absent does not exist."]
+        "The shared table t.absent does not exist."
+    ]

@@ -48,7 +48,10 @@ def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> N
     with ready.server.connect() as connection:
         done = prepare(connection, stored=former)
         assert {change.what for change in done.changes} == {
-            "hsmx_cluster_server.crt", "ssl", f"password of {AGENT_ROLE}"}  # fmt: skip
+            "hsmx_cluster_server.crt",
+            "ssl",
+            f"password of {AGENT_ROLE}",
+        }
         assert check(connection) == []
     psycopg.connect(done.credentials.dsn).close()
     ready.first = replace(ready.first, credentials=done.credentials)

@@ -40,6 +40,7 @@ def following(sides: tuple[Side, Side]) -> tuple[Side, Side]:
 def draw(side: Side, times: int = 5) -> dict[str, set[int]]:
     """Insert rows into every numbered table and return the numbers given to them."""
     with client(side) as connection:
+
         def number(name: str) -> int:
             found = connection.execute(f"INSERT INTO {name} (v) VALUES ('x') RETURNING id".encode()).fetchone()
             assert found is not None
@@ -94,8 +95,10 @@ def test_numbers_that_came_before_any_were_told_are_not_used_twice(following: tu
     assert_disjoint(first, draw(b))
 
 
-@pytest.mark.parametrize("statement", ["INSERT INTO local (v) VALUES ('open')", "LOCK TABLE local", "LOCK TABLE t",
-                                       "LOCK TABLE n7 IN SHARE MODE"])
+@pytest.mark.parametrize(
+    "statement",
+    ["INSERT INTO local (v) VALUES ('open')", "LOCK TABLE local", "LOCK TABLE t", "LOCK TABLE n7 IN SHARE MODE"],
+)
 def test_an_open_transaction_does_not_hold_up_a_promotion(following: tuple[Side, Side], statement: str) -> None:
     a, b = following
     first = draw(a)
@@ -119,8 +122,11 @@ def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(following: tu
     with client(b, autocommit=False) as holder:
         holder.execute("LOCK TABLE t IN SHARE MODE")
         unseen = draw(a, times=50)
-        wait_until(lambda: rows(b, "SELECT 1 FROM pg_stat_activity JOIN pg_stat_subscription USING (pid) "
-                                   "WHERE wait_event_type = 'Lock'"))
+        wait_until(
+            lambda: rows(
+                b, "SELECT 1 FROM pg_stat_activity JOIN pg_stat_subscription USING (pid) WHERE wait_event_type = 'Lock'"
+            )
+        )
         b.promote(2)
     second = draw(b)
     assert_disjoint(first, unseen, second)
@@ -177,8 +183,11 @@ def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gate
     b.promote(2)
     b.tend_active()
     assert rows(b, "SELECT own_lsn FROM hsmx_cluster.node") == began
-    assert rows(b, "SELECT confirmed_flush_lsn <= own_lsn FROM pg_replication_slots, hsmx_cluster.node "
-                   f"WHERE slot_name = '{b.slot}'") == [(True,)]  # fmt: skip
+    assert rows(
+        b,
+        "SELECT confirmed_flush_lsn <= own_lsn FROM pg_replication_slots, hsmx_cluster.node "
+        f"WHERE slot_name = '{b.slot}'",
+    ) == [(True,)]
 
 
 def test_a_promotion_finds_its_statements_planned_and_leaves_them_so(following: tuple[Side, Side]) -> None:
@@ -208,6 +217,7 @@ def test_a_demotion_ends_open_transactions_and_nothing_of_them_stays(following: 
 
 def commit_in_background(side: Side, outcome: list[object]) -> threading.Thread:
     """Write a shared row; what the client is told goes to ``outcome``."""
+
     def run() -> None:
         try:
             with client(side) as connection:
@@ -245,8 +255,10 @@ def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following
         promotion.demote(a.connection, 0)
         a.connection.execute("SELECT pg_reload_conf()")
         with a.server.connect() as fresh:
-            assert fresh.execute("SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' "
-                                 "ORDER BY seqno DESC LIMIT 1").fetchall() == [("",)]
+            assert fresh.execute(
+                "SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' "
+                "ORDER BY seqno DESC LIMIT 1"
+            ).fetchall() == [("",)]
         a.promote(term)
 
 

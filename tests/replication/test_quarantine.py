@@ -71,7 +71,10 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
         assert (kept.rows, kept.transactions) == (expected, expected)
     (row,) = two.a.quarantine()
     assert (row.key, row.new_row, row.old_row) == (
-        {"id": "101"}, {"id": "101", "code": "lost", "minutes": None, "used": "f", "photo": None}, None)
+        {"id": "101"},
+        {"id": "101", "code": "lost", "minutes": None, "used": "f", "photo": None},
+        None,
+    )
     assert two.a.execute("SELECT table_name, key FROM hsmx_cluster.dirty_key") == [("voucher", {"id": "101"})]
 
 
@@ -86,15 +89,18 @@ def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) 
     assert quarantine_view.single(two.a.connection, kept[0].id, {}, declared)["label"] == "60, 101"
 
 
-@pytest.mark.parametrize(("columns", "values", "expected"), [
-    ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": "Ann Lee"}, "Ann Lee"),
-    ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": None}, "02:01"),
-    ("id int PRIMARY KEY, first_name text, last_name text", {"first_name": "Ann", "last_name": "Lee"}, "Ann, Lee"),
-    ("id int PRIMARY KEY, code text, thing_name text", {"code": "200", "thing_name": "Lobby"}, "Lobby"),
-    ("id int PRIMARY KEY, code text UNIQUE, name text", {"code": "KX7", "name": "Day pass"}, "KX7"),
-    ("id int PRIMARY KEY, serial_no text UNIQUE", {"id": "1", "serial_no": "S-9"}, "S-9"),
-    ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("columns", "values", "expected"),
+    [
+        ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": "Ann Lee"}, "Ann Lee"),
+        ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": None}, "02:01"),
+        ("id int PRIMARY KEY, first_name text, last_name text", {"first_name": "Ann", "last_name": "Lee"}, "Ann, Lee"),
+        ("id int PRIMARY KEY, code text, thing_name text", {"code": "200", "thing_name": "Lobby"}, "Lobby"),
+        ("id int PRIMARY KEY, code text UNIQUE, name text", {"code": "KX7", "name": "Day pass"}, "KX7"),
+        ("id int PRIMARY KEY, serial_no text UNIQUE", {"id": "1", "serial_no": "S-9"}, "S-9"),
+        ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
+    ],
+)
 def test_default_label(pair: Pair, columns: str, values: Values, expected: str) -> None:
     with connect(pair.a.dsn) as connection:
         connection.execute(f"CREATE TABLE public.things ({columns})".encode())
@@ -116,9 +122,12 @@ def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGate
 def test_a_big_transaction_and_big_rows_are_kept_whole(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quarantine_store, "WRITE_ROWS", 100)
     monkeypatch.setattr(quarantine_store, "WRITE_BYTES", 1_500_000)
-    fork = part(two, "INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 1999) n;\n"
-                     "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
-                     "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004")
+    fork = part(
+        two,
+        "INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 1999) n;\n"
+        "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
+        "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004",
+    )
     kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     assert (kept.transactions, kept.rows) == (3, 1006)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
@@ -169,15 +178,14 @@ def test_what_the_active_gateway_must_know_of_a_row_that_was_changed_often_fits_
 # Showing
 
 
-def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
-    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two hundred rows of 1 MB were once held in memory to show one of them."""
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, "
         "table_name, operation, key, new_row) SELECT gen_random_uuid(), 'a', 1, n, '0/1', now(), 'public', 'voucher', "
         "'insert', jsonb_build_object('id', n::text), jsonb_build_object('id', n::text, 'photo', repeat('x', 90000)) "
-        "FROM generate_series(1, 60) n")
+        "FROM generate_series(1, 60) n"
+    )
     read: list[int] = []
     row_json = quarantine_view.row_json
     monkeypatch.setattr(quarantine_view, "row_json", lambda row, *rest: (read.append(row.id), row_json(row, *rest))[1])
@@ -215,9 +223,12 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
-        Filter(state="", table="voucher"): 4, Filter(state="", table="public.room"): 3,
-        Filter(state="discarded"): 0, Filter(state="kept", table="voucher"): 4, Filter(state="", table="'; DROP"): 0,
-    }  # fmt: skip
+        Filter(state="", table="voucher"): 4,
+        Filter(state="", table="public.room"): 3,
+        Filter(state="discarded"): 0,
+        Filter(state="kept", table="voucher"): 4,
+        Filter(state="", table="'; DROP"): 0,
+    }
     for only, number in count.items():
         assert quarantine_store.count(own, only) == number, only
     assert mark(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
@@ -256,7 +267,8 @@ def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
 
 def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
     (update,) = rejoined(
-        two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1")
+        two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1"
+    )
     seen = conflict(two, update).seen
     two.b.execute("UPDATE voucher SET minutes = 6 WHERE id = 1")
     wanted = request(two.a.connection, update.id)
@@ -290,11 +302,16 @@ def test_everything_again_in_order_gives_what_was_lost(two: TwoGateways) -> None
 
 def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) -> None:
     update, delete = rejoined(
-        two, "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
-        "UPDATE voucher SET minutes = 5 WHERE id IN (1, 8)")[:2]
+        two,
+        "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
+        "UPDATE voucher SET minutes = 5 WHERE id IN (1, 8)",
+    )[:2]
     found = conflict(two, update)
     assert (found.kind, found.wanted and found.wanted["minutes"], found.present and found.present["minutes"]) == (
-        "changed", "999", "5")
+        "changed",
+        "999",
+        "5",
+    )
     assert found.as_dict()["kind"] == "changed" and found.remedy
     assert conflict(two, delete).kind == "changed"
     again(two, update, overwrite=True)
@@ -306,8 +323,10 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
 
 def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways) -> None:
     first, second, gone = rejoined(
-        two, "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
-             "UPDATE voucher SET minutes = 9 WHERE id = 7")
+        two,
+        "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
+        "UPDATE voucher SET minutes = 9 WHERE id = 7",
+    )
     assert first.old_row and (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
     two.b.execute("UPDATE voucher SET photo = 'new' WHERE id = 1; DELETE FROM stay; DELETE FROM voucher WHERE id = 7")
     assert conflict(two, second).kind == "changed"
@@ -320,11 +339,13 @@ def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways)
 
 def test_constraints_are_conflicts(two: TwoGateways) -> None:
     kept = rejoined(
-        two, f"INSERT INTO voucher VALUES (101, 'taken');\nINSERT INTO voucher VALUES (102, 'mine');\n"
-             f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nINSERT INTO stay (guest) VALUES ('{G3}');\n"
-             f"DELETE FROM stay WHERE guest = '{G2}';\nDELETE FROM room WHERE guest = '{G2}';\n"
-             f"DELETE FROM guest WHERE id = '{G2}'",
-        "INSERT INTO voucher VALUES (201, 'taken'), (102, 'theirs')")
+        two,
+        f"INSERT INTO voucher VALUES (101, 'taken');\nINSERT INTO voucher VALUES (102, 'mine');\n"
+        f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nINSERT INTO stay (guest) VALUES ('{G3}');\n"
+        f"DELETE FROM stay WHERE guest = '{G2}';\nDELETE FROM room WHERE guest = '{G2}';\n"
+        f"DELETE FROM guest WHERE id = '{G2}'",
+        "INSERT INTO voucher VALUES (201, 'taken'), (102, 'theirs')",
+    )
     unique, exists, guest, stay, _, _, delete = kept
     found = conflict(two, unique)
     assert (found.kind, found.present and found.present["id"]) == ("unique", "201")
@@ -368,16 +389,19 @@ BIG = "(SELECT string_agg(encode(sha256(n::text::bytea), 'hex'), '') FROM genera
 def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shortened(two: TwoGateways) -> None:
     """It did not fit into one message between the agents, and a page of such rows was carried whole to be cut."""
     kept = rejoined(
-        two, f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
-             f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
-             f"UPDATE voucher SET photo = {BIG} WHERE id = 1")
+        two,
+        f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
+        f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
+        f"UPDATE voucher SET photo = {BIG} WHERE id = 1",
+    )
     told = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
     assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
     assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
     page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
     assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
     (longest,) = two.a.execute(
-        "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)")[0]
+        "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)"
+    )[0]
     assert longest == 2 * (2 << 20)
     view: Any = QuarantineView(lambda: two.a.connection, lambda: None, lambda: None)  # type: ignore[arg-type, return-value]
     pieces = [""]

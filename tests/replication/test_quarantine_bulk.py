@@ -42,9 +42,13 @@ class Work:
         self.own, self.active = self._view(two.a, two.b), self._view(two.b, two.a)
         self.ended: list[dict[str, Any]] = []
         verbs = {"quarantine_count": self.own.count, "quarantine_ids": self.own.ids, "mark": self.own.mark}
-        self.sweep = BulkJob(BulkActions(
-            lambda verb, **arguments: verbs[verb](**arguments),  # type: ignore[operator]
-            lambda ids: self.active.make_some(ids, there=True), self.ended.append))
+        self.sweep = BulkJob(
+            BulkActions(
+                lambda verb, **arguments: verbs[verb](**arguments),  # type: ignore[operator]
+                lambda ids: self.active.make_some(ids, there=True),
+                self.ended.append,
+            )
+        )
 
     def _view(self, gateway: Gateway, other: Gateway) -> QuarantineView:
         setup = ReplicatorConfig(gateway.server.dsn, gateway.id, None, self.two.scope)
@@ -57,8 +61,11 @@ class Work:
         return self.ended[-1]
 
     def states(self) -> dict[str, int]:
-        return dict(self.two.a.execute(
-            "SELECT state, count(*)::int FROM hsmx_cluster.quarantine WHERE schema_name = 'public' GROUP BY 1"))
+        return dict(
+            self.two.a.execute(
+                "SELECT state, count(*)::int FROM hsmx_cluster.quarantine WHERE schema_name = 'public' GROUP BY 1"
+            )
+        )
 
 
 def test_everything_is_made_again_and_what_refers_to_later_rows_in_a_further_pass(two: TwoGateways) -> None:
@@ -74,9 +81,11 @@ def test_everything_is_made_again_and_what_refers_to_later_rows_in_a_further_pas
 
 def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoGateways) -> None:
     work = Work(
-        two, f"UPDATE voucher SET minutes = 999 WHERE id IN (1, 2);\nINSERT INTO voucher VALUES (101, 'taken');\n"
-             f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nTRUNCATE log;\nINSERT INTO voucher VALUES (102, 'fits')",
-        "UPDATE voucher SET minutes = 5 WHERE id = 1;\nINSERT INTO voucher VALUES (201, 'taken')")
+        two,
+        f"UPDATE voucher SET minutes = 999 WHERE id IN (1, 2);\nINSERT INTO voucher VALUES (101, 'taken');\n"
+        f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nTRUNCATE log;\nINSERT INTO voucher VALUES (102, 'fits')",
+        "UPDATE voucher SET minutes = 5 WHERE id = 1;\nINSERT INTO voucher VALUES (201, 'taken')",
+    )
     found = work.do("reapply")
     assert (found["done"], found["unfit"], found["stopped"]) == (3, 3, False)
     assert {one["kind"]: one["rows"] for one in found["reasons"]} == {"changed": 1, "unique": 1, "refused": 1}
@@ -90,9 +99,12 @@ def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two
     page = work.own.page({})
     assert [(one["batch"], one["rows"]) for one in page["batches"]] == [(page["rows"][0]["batch"], 13)]
     newest = page["newest"]
-    two.a.execute("INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
-                  "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, 1, '0/1', now(), "
-                  "'public', 'voucher', 'delete', '{\"id\": \"7\"}'", two.a.id)
+    two.a.execute(
+        "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
+        "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, 1, '0/1', now(), "
+        "'public', 'voucher', 'delete', '{\"id\": \"7\"}'",
+        two.a.id,
+    )
     assert work.do("discard", table="public.voucher", upto=newest)["done"] == 4
     assert work.do("discard", batch=page["batches"][0]["batch"])["done"] == 9
     assert work.states() == {"discarded": 13, "kept": 1}
@@ -107,10 +119,12 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     work = Work(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    two.a.execute("INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
-                  "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, n, '0/1', now(), "
-                  "'public', 'log', 'delete', jsonb_build_object('id', n::text) FROM generate_series(1, 9999) n",
-                  two.a.id)
+    two.a.execute(
+        "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
+        "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, n, '0/1', now(), "
+        "'public', 'log', 'delete', jsonb_build_object('id', n::text) FROM generate_series(1, 9999) n",
+        two.a.id,
+    )
     monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
     monkeypatch.setattr(bulk, "MARK_ROWS", 900)
     mark, sizes = work.own.mark, []
@@ -126,7 +140,9 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
     actions = work.sweep._actions
     work.sweep._actions = BulkActions(
         lambda verb, **more: counted(**more) if verb == "mark" else actions.ask(verb, **more),
-        actions.make, actions.record)
+        actions.make,
+        actions.record,
+    )
     found = work.do("discard")
     assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
     work.sweep._actions = actions
@@ -140,15 +156,20 @@ def test_a_gateway_that_may_not_write_ends_it_and_it_can_be_begun_again(
     """A row that the host's trigger refuses is no reason to end; that nothing can be written is."""
     monkeypatch.setattr(bulk, "RETRY_S", 0.0)
     work = Work(two, "INSERT INTO voucher VALUES (101, 'never');\nINSERT INTO voucher VALUES (102, 'lost')")
-    two.b.execute("CREATE FUNCTION never() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN "
-                  "IF NEW.code = ''never'' THEN RAISE EXCEPTION ''not that one''; END IF; RETURN NEW; END'; "
-                  "CREATE TRIGGER never BEFORE INSERT ON voucher FOR EACH ROW EXECUTE FUNCTION never()")
-    two.b.execute("ALTER FUNCTION hsmx_cluster.writable() RENAME TO was_writable; "
-                  "CREATE FUNCTION hsmx_cluster.writable() RETURNS boolean RETURN false")
+    two.b.execute(
+        "CREATE FUNCTION never() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN "
+        "IF NEW.code = ''never'' THEN RAISE EXCEPTION ''not that one''; END IF; RETURN NEW; END'; "
+        "CREATE TRIGGER never BEFORE INSERT ON voucher FOR EACH ROW EXECUTE FUNCTION never()"
+    )
+    two.b.execute(
+        "ALTER FUNCTION hsmx_cluster.writable() RENAME TO was_writable; "
+        "CREATE FUNCTION hsmx_cluster.writable() RETURNS boolean RETURN false"
+    )
     found = work.do("reapply")
     assert "not that one" in found["error"] and found["done"] == 0 and work.states() == {"kept": 2}
-    two.b.execute("DROP FUNCTION hsmx_cluster.writable(); "
-                  "ALTER FUNCTION hsmx_cluster.was_writable() RENAME TO writable")
+    two.b.execute(
+        "DROP FUNCTION hsmx_cluster.writable(); ALTER FUNCTION hsmx_cluster.was_writable() RENAME TO writable"
+    )
     found = work.do("reapply")
     assert (found["done"], found["unfit"], found["error"]) == (1, 1, "")
     assert [one["kind"] for one in found["reasons"]] == ["database"]
@@ -166,10 +187,12 @@ def test_an_answer_is_given_in_time_whatever_it_was_asked_for(
 
 def test_what_happened_to_a_row_before_is_found_by_an_index(two: TwoGateways) -> None:
     """Each row that was made again read the whole quarantine: ten thousand rows, a hundred million times."""
-    two.a.execute("INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
-                  "schema_name, table_name, operation, key, new_row) SELECT gen_random_uuid(), 'a', 1, n, '0/1', now(),"
-                  " 'public', 'log', 'insert', jsonb_build_object('id', n::text), jsonb_build_object('id', n::text) "
-                  "FROM generate_series(1, 20000) n")
+    two.a.execute(
+        "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
+        "schema_name, table_name, operation, key, new_row) SELECT gen_random_uuid(), 'a', 1, n, '0/1', now(),"
+        " 'public', 'log', 'insert', jsonb_build_object('id', n::text), jsonb_build_object('id', n::text) "
+        "FROM generate_series(1, 20000) n"
+    )
     two.a.execute("ANALYZE hsmx_cluster.quarantine")
     wanted = {"key": '{"id": "5"}', "id": 20000, "batch": "0" * 32, "schema": "public", "table": "log"}
     plan = two.a.connection.execute(b"EXPLAIN " + reapply._EARLIER, wanted).fetchall()
@@ -193,7 +216,9 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
     assert first["kept_at"].endswith("+00:00") and first["bytes"] >= 16_384
     assert {(one["table"], one["copy"], one["rows"]) for one in first["listed"]} == {
-        ("public.voucher", "public.voucher", 50), ("public.guest", "public.guest", 2)}
+        ("public.voucher", "public.voucher", 50),
+        ("public.guest", "public.guest", 2),
+    }
     assert (former["name"], former["current"], former["tables"]) == ("hsmx_cluster_aside_20300506070809", False, 0)
     for name in ("public", "hsmx_cluster", "hsmx_cluster_aside_of_mine", "hsmx_cluster_aside'; --", ""):
         with pytest.raises(RequestRefused, match="no archived data with that name"):

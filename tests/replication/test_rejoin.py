@@ -75,15 +75,19 @@ def together(two: TwoGateways) -> None:
     """Both have the same shared rows, and go on having them."""
     two.settle(two.b, two.a)
     assert two.verify(two.b, two.a).equal, two.verify(two.b, two.a)
-    two.b.execute(f"INSERT INTO guest VALUES ('{uuid.uuid4()}', 'later'); UPDATE voucher SET minutes = minutes + 1;"
-                  f"INSERT INTO log SELECT max(id) + 1, 'later' FROM log")
+    two.b.execute(
+        f"INSERT INTO guest VALUES ('{uuid.uuid4()}', 'later'); UPDATE voucher SET minutes = minutes + 1;"
+        f"INSERT INTO log SELECT max(id) + 1, 'later' FROM log"
+    )
     two.settle(two.b, two.a)
     assert two.verify(two.b, two.a).equal
 
 
 def local_rows(gateway: Gateway) -> list[Any]:
-    return [gateway.execute(query) for query in (
-        "SELECT * FROM setting WHERE scope = 'own' ORDER BY name", "SELECT * FROM licence ORDER BY id")]
+    return [
+        gateway.execute(query)
+        for query in ("SELECT * FROM setting WHERE scope = 'own' ORDER BY name", "SELECT * FROM licence ORDER BY id")
+    ]
 
 
 def words(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, tuple[str | None, ...]]]:
@@ -113,8 +117,10 @@ def test_a_stream_that_goes_on_reaches_the_other_gateway_as_it_is_now(two: TwoGa
 
 def test_a_subscription_that_was_dropped_by_half_keeps_nobody_from_joining_again(two: TwoGateways) -> None:
     fork = part(two, lost="INSERT INTO voucher VALUES (101, 'lost', 5)")
-    two.a.execute("CREATE SUBSCRIPTION hsmx_cluster CONNECTION '' PUBLICATION hsmx_cluster "
-                  "WITH (connect = false, slot_name = NONE)")
+    two.a.execute(
+        "CREATE SUBSCRIPTION hsmx_cluster CONNECTION '' PUBLICATION hsmx_cluster "
+        "WITH (connect = false, slot_name = NONE)"
+    )
     assert two.rejoin(two.a, two.b, fork).kept == 1
     together(two)
 
@@ -150,31 +156,47 @@ def test_divergence_is_kept_and_replaced(two: TwoGateways) -> None:
     rejoined = two.rejoin(two.a, two.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "replace", "hsmx_cluster_bulk": "replace"}
     assert words(two.a.quarantine()) == [
-        ("voucher", "insert", ("101",)), ("voucher", "update", ("1",)), ("voucher", "delete", ("3",)),
+        ("voucher", "insert", ("101",)),
+        ("voucher", "update", ("1",)),
+        ("voucher", "delete", ("3",)),
         ("voucher", "update", ("4",)),
-        ("room", "update", ("1", "north")), ("room", "update", ("1", "south")), ("room", "update", ("2", "north")),
-        ("guest", "insert", (G3,)), ("guest", "update", (G1,)), ("stay", "insert", ("3",)),
-        ("setting", "update", ("ssid", "shared")), ("link", "update", ("sync",)), ("log", "insert", ("500",)),
+        ("room", "update", ("1", "north")),
+        ("room", "update", ("1", "south")),
+        ("room", "update", ("2", "north")),
+        ("guest", "insert", (G3,)),
+        ("guest", "update", (G1,)),
+        ("stay", "insert", ("3",)),
+        ("setting", "update", ("ssid", "shared")),
+        ("link", "update", ("sync",)),
+        ("log", "insert", ("500",)),
     ]
     assert two.a.execute("SELECT * FROM hsmx_cluster.dirty_key") == []
     together(two)
     assert (local_rows(two.a), local_rows(two.b)) == before
     assert two.a.execute("SELECT local_note FROM guest WHERE name IN ('Ann', 'Bob') ORDER BY name") == [
-        ("a Ann",), ("a Bob",)]
+        ("a Ann",),
+        ("a Bob",),
+    ]
     assert two.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
     # Nothing of it counts as written here.
-    kept = quarantine_store.keep(two.a.connection, quarantine_store.Source(two.a.id, fork.term), [
-        quarantine_store.Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)])
+    kept = quarantine_store.keep(
+        two.a.connection,
+        quarantine_store.Source(two.a.id, fork.term),
+        [quarantine_store.Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)],
+    )
     assert kept.rows == 0
 
 
-@pytest.mark.parametrize(("lost", "written"), [
-    ("TRUNCATE log", "INSERT INTO log VALUES (600, 'b')"),
-    ("INSERT INTO log VALUES (600, 'a')", "TRUNCATE log;\nINSERT INTO log VALUES (601, 'b')"),
-    ("TRUNCATE voucher CASCADE", ""),
-    ("INSERT INTO voucher VALUES (300, 'a')", "TRUNCATE stay"),
-    ("INSERT INTO guest VALUES (gen_random_uuid(), 'a')", "TRUNCATE guest CASCADE"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("lost", "written"),
+    [
+        ("TRUNCATE log", "INSERT INTO log VALUES (600, 'b')"),
+        ("INSERT INTO log VALUES (600, 'a')", "TRUNCATE log;\nINSERT INTO log VALUES (601, 'b')"),
+        ("TRUNCATE voucher CASCADE", ""),
+        ("INSERT INTO voucher VALUES (300, 'a')", "TRUNCATE stay"),
+        ("INSERT INTO guest VALUES (gen_random_uuid(), 'a')", "TRUNCATE guest CASCADE"),
+    ],
+)
 def test_truncate_replaces_the_whole_table(two: TwoGateways, lost: str, written: str) -> None:
     fork = part(two, lost, written)
     two.rejoin(two.a, two.b, fork)
@@ -183,15 +205,23 @@ def test_truncate_replaces_the_whole_table(two: TwoGateways, lost: str, written:
 
 
 CRASHES: list[tuple[object, str]] = [
-    (rejoin_module._Rejoin, "_quarantine"), (rejoin_module._Rejoin, "_subscribe"), (Replacement, "add_dirty"),
-    (Replacement, "fetch"), (Replacement, "keep_bases"), (Replacement, "apply"), (rejoin_module._Rejoin, "_replace"),
-    (rejoin_module._Rejoin, "_join"), (rejoin_module._Rejoin, "_reset_own_slots"),
-]  # fmt: skip
+    (rejoin_module._Rejoin, "_quarantine"),
+    (rejoin_module._Rejoin, "_subscribe"),
+    (Replacement, "add_dirty"),
+    (Replacement, "fetch"),
+    (Replacement, "keep_bases"),
+    (Replacement, "apply"),
+    (rejoin_module._Rejoin, "_replace"),
+    (rejoin_module._Rejoin, "_join"),
+    (rejoin_module._Rejoin, "_reset_own_slots"),
+]
 
 
 @pytest.mark.parametrize("place", range(len(CRASHES)), ids=[name for _, name in CRASHES])
 def test_a_power_cut_at_any_step_changes_nothing_in_the_outcome(
-    two: TwoGateways, place: int, monkeypatch: pytest.MonkeyPatch,
+    two: TwoGateways,
+    place: int,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     owner, name = CRASHES[place]
     fork = part(two, LOST, WRITTEN)
@@ -237,8 +267,11 @@ def test_a_gateway_that_was_promoted_amid_its_rejoin_is_compared_with(
 
 
 def test_a_large_backlog_is_replaced_in_bulk(two: TwoGateways) -> None:
-    fork = part(two, written="INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n;\n"
-                             "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900")
+    fork = part(
+        two,
+        written="INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n;\n"
+        "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900",
+    )
     rejoined = two.rejoin(two.a, two.b, fork, most_applied=100_000)
     assert rejoined.ways["hsmx_cluster"] == "replace" and not rejoined.kept
     assert rejoined.replaced == 1901
@@ -246,32 +279,46 @@ def test_a_large_backlog_is_replaced_in_bulk(two: TwoGateways) -> None:
 
 
 def test_rows_that_are_new_here_come_together_with_rows_that_give_up_their_values(two: TwoGateways) -> None:
-    fork = part(two, written="UPDATE voucher SET code = 'free' || id WHERE id < 11;\n"
-                             "INSERT INTO voucher SELECT n + 1000, 'code' || n FROM generate_series(1, 10) n;\n"
-                             "INSERT INTO guest SELECT gen_random_uuid(), 'New ' || n FROM generate_series(1, 30) n;\n"
-                             "UPDATE guest SET name = 'Anna' WHERE name = 'Ann';\n"
-                             "INSERT INTO setting VALUES ('shared', 'language', 'en'), ('own', 'tone', 'loud')")
+    fork = part(
+        two,
+        written="UPDATE voucher SET code = 'free' || id WHERE id < 11;\n"
+        "INSERT INTO voucher SELECT n + 1000, 'code' || n FROM generate_series(1, 10) n;\n"
+        "INSERT INTO guest SELECT gen_random_uuid(), 'New ' || n FROM generate_series(1, 30) n;\n"
+        "UPDATE guest SET name = 'Anna' WHERE name = 'Ann';\n"
+        "INSERT INTO setting VALUES ('shared', 'language', 'en'), ('own', 'tone', 'loud')",
+    )
     rejoined = two.rejoin(two.a, two.b, fork, most_applied=-1)
     assert rejoined.replaced == 10 + 10 + 30 + 1 + 1
     together(two)
     assert two.a.execute("SELECT local_note, count(*) FROM guest GROUP BY 1 ORDER BY 2") == [
-        ("a Ann", 1), ("a Bob", 1), ("none", 30 + 1)]
+        ("a Ann", 1),
+        ("a Bob", 1),
+        ("none", 30 + 1),
+    ]
     assert two.a.execute("SELECT name, value FROM setting WHERE scope = 'own'") == [("language", "de")]
 
 
 def test_values_that_are_unique_once_computed_move_from_row_to_row(pair: Pair) -> None:
-    two = TwoGateways(pair, "CREATE TABLE person (id int PRIMARY KEY, mail text, "
-                            "plain_mail text GENERATED ALWAYS AS (lower(mail)) STORED UNIQUE)",
-                      Scope((TableScope("public", "person", "shared"),)))  # fmt: skip
+    two = TwoGateways(
+        pair,
+        "CREATE TABLE person (id int PRIMARY KEY, mail text, "
+        "plain_mail text GENERATED ALWAYS AS (lower(mail)) STORED UNIQUE)",
+        Scope((TableScope("public", "person", "shared"),)),
+    )
     two.a.execute("INSERT INTO person VALUES (1, 'Ann'), (2, 'Bob'), (3, 'Cyn')")
     two.settle(two.a, two.b)
     fork = two.promote(two.b, two.a)
     two.a.execute("UPDATE person SET mail = 'lost' WHERE id = 3")
-    two.b.execute("UPDATE person SET mail = NULL WHERE id = 1; UPDATE person SET mail = 'Ann' WHERE id = 2;"
-                  "UPDATE person SET mail = 'Bob' WHERE id = 1")
+    two.b.execute(
+        "UPDATE person SET mail = NULL WHERE id = 1; UPDATE person SET mail = 'Ann' WHERE id = 2;"
+        "UPDATE person SET mail = 'Bob' WHERE id = 1"
+    )
     two.rejoin(two.a, two.b, fork)
     assert two.a.execute("SELECT * FROM person ORDER BY id") == [
-        (1, "Bob", "bob"), (2, "Ann", "ann"), (3, "Cyn", "cyn")]
+        (1, "Bob", "bob"),
+        (2, "Ann", "ann"),
+        (3, "Cyn", "cyn"),
+    ]
     two.close()
 
 
@@ -302,9 +349,14 @@ def test_a_lost_slot_here_means_comparing_and_keeping_the_difference(two: TwoGat
     assert rejoined.ways == {"hsmx_cluster": "compare", "hsmx_cluster_bulk": "replace"}
     assert "lost" in rejoined.reasons[0]
     found = [row for row in two.a.quarantine() if row.note == FOUND_BY_COMPARISON]
-    assert {("voucher", "insert", ("101",)), ("voucher", "update", ("1",)), ("voucher", "insert", ("104",)),
-            ("guest", "insert", (G3,)), ("link", "update", ("sync",)), ("setting", "update", ("ssid", "shared")),
-            } <= set(words(tuple(found)))  # fmt: skip
+    assert {
+        ("voucher", "insert", ("101",)),
+        ("voucher", "update", ("1",)),
+        ("voucher", "insert", ("104",)),
+        ("guest", "insert", (G3,)),
+        ("link", "update", ("sync",)),
+        ("setting", "update", ("ssid", "shared")),
+    } <= set(words(tuple(found)))
     link = next(row for row in found if row.table_name == "link")
     assert link.new_row == {"name": "sync", "own_ip": "10.0.0.9", "peer_ip": "10.0.0.2"}
     assert link.old_row == {"name": "sync", "own_ip": "10.0.0.7", "peer_ip": "10.0.0.2"}
@@ -447,28 +499,31 @@ def random_write(gateway: Gateway, chance: random.Random) -> int:
     """Make one random transaction; returns how many shared rows it changed."""
     number, other = chance.randint(1, 60), chance.randint(1, 60)
     guest = str(uuid.UUID(int=number))
-    statements = chance.sample([
-        f"INSERT INTO voucher VALUES ({number}, 'c{other}', {other}, true, repeat('q', 4000))",
-        f"UPDATE voucher SET minutes = {other}, used = NOT used WHERE id = {number}",
-        f"UPDATE voucher SET code = 'c{other}' WHERE id = {number}",
-        f"UPDATE voucher SET id = {other} WHERE id = {number}",
-        f"DELETE FROM voucher WHERE id BETWEEN {number} AND {number + 2}",
-        f"INSERT INTO guest (id, name, local_note) VALUES ('{guest}', 'n{other}', '{gateway.name}')",
-        f"UPDATE guest SET name = 'n{other}' WHERE id = '{guest}'",
-        f"DELETE FROM guest WHERE id = '{guest}'",
-        f"INSERT INTO room VALUES ('east', {number}, '{guest}')",
-        f"UPDATE room SET number = {other} WHERE number = {number}",
-        f"UPDATE room SET guest = '{guest}' WHERE number = {other}",
-        f"INSERT INTO stay (guest, voucher, nights) VALUES (NULL, {number}, '[1,{number + 1}]')",
-        f"DELETE FROM stay WHERE voucher = {number}",
-        f"INSERT INTO setting VALUES ('shared', 's{number}', '{other}')",
-        f"UPDATE setting SET value = '{other}' WHERE scope = 'shared' AND name < 's{number}'",
-        f"DELETE FROM setting WHERE scope = 'shared' AND name = 's{number}'",
-        f"INSERT INTO link VALUES ('l{number}', '10.1.0.{number}', '10.2.0.{other}')",
-        f"UPDATE link SET peer_ip = '10.3.0.{other}' WHERE name <> 'l{number}'",
-        f"INSERT INTO log VALUES ({number + 100}, 'r'), ({other + 200}, 's')",
-        f"DELETE FROM log WHERE id > {number + 100}",
-    ], chance.randint(1, 3))  # fmt: skip
+    statements = chance.sample(
+        [
+            f"INSERT INTO voucher VALUES ({number}, 'c{other}', {other}, true, repeat('q', 4000))",
+            f"UPDATE voucher SET minutes = {other}, used = NOT used WHERE id = {number}",
+            f"UPDATE voucher SET code = 'c{other}' WHERE id = {number}",
+            f"UPDATE voucher SET id = {other} WHERE id = {number}",
+            f"DELETE FROM voucher WHERE id BETWEEN {number} AND {number + 2}",
+            f"INSERT INTO guest (id, name, local_note) VALUES ('{guest}', 'n{other}', '{gateway.name}')",
+            f"UPDATE guest SET name = 'n{other}' WHERE id = '{guest}'",
+            f"DELETE FROM guest WHERE id = '{guest}'",
+            f"INSERT INTO room VALUES ('east', {number}, '{guest}')",
+            f"UPDATE room SET number = {other} WHERE number = {number}",
+            f"UPDATE room SET guest = '{guest}' WHERE number = {other}",
+            f"INSERT INTO stay (guest, voucher, nights) VALUES (NULL, {number}, '[1,{number + 1}]')",
+            f"DELETE FROM stay WHERE voucher = {number}",
+            f"INSERT INTO setting VALUES ('shared', 's{number}', '{other}')",
+            f"UPDATE setting SET value = '{other}' WHERE scope = 'shared' AND name < 's{number}'",
+            f"DELETE FROM setting WHERE scope = 'shared' AND name = 's{number}'",
+            f"INSERT INTO link VALUES ('l{number}', '10.1.0.{number}', '10.2.0.{other}')",
+            f"UPDATE link SET peer_ip = '10.3.0.{other}' WHERE name <> 'l{number}'",
+            f"INSERT INTO log VALUES ({number + 100}, 'r'), ({other + 200}, 's')",
+            f"DELETE FROM log WHERE id > {number + 100}",
+        ],
+        chance.randint(1, 3),
+    )
     try:
         with gateway.connection.transaction():
             gateway.connection.execute("SET LOCAL search_path = public")

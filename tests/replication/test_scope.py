@@ -34,11 +34,18 @@ def publish(connection: psycopg.Connection[Any], scope: Scope) -> None:
             if bool(table.rows) != truncates:
                 columns = sql.SQL(" ({})").format(sql.SQL(", ").join(map(sql.Identifier, table.columns)))
                 rows = sql.SQL(" WHERE ({})").format(sql.SQL(table.rows))
-                tables.append(sql.Identifier(table.schema, table.table) + (columns if table.columns else sql.SQL(""))
-                              + (rows if table.rows else sql.SQL("")))
-        connection.execute(sql.SQL("CREATE PUBLICATION {} FOR TABLE {} WITH (publish = {})").format(
-            sql.Identifier(name), sql.SQL(", ").join(tables),
-            sql.Literal("insert,update,delete" + (",truncate" if truncates else ""))))
+                tables.append(
+                    sql.Identifier(table.schema, table.table)
+                    + (columns if table.columns else sql.SQL(""))
+                    + (rows if table.rows else sql.SQL(""))
+                )
+        connection.execute(
+            sql.SQL("CREATE PUBLICATION {} FOR TABLE {} WITH (publish = {})").format(
+                sql.Identifier(name),
+                sql.SQL(", ").join(tables),
+                sql.Literal("insert,update,delete" + (",truncate" if truncates else "")),
+            )
+        )
 
 
 def prepare(server: PostgresServer, gateway: str) -> Scope:
@@ -70,8 +77,9 @@ def replicating(pair: Pair) -> Iterator[tuple[psycopg.Connection[Any], psycopg.C
             where = f" WHERE {table.rows}" if table.rows else ""
             b.execute(f"DELETE FROM {table.name}{where}")
         b.execute("RESET session_replication_role")
-        b.execute(sql.SQL("CREATE SUBSCRIPTION s CONNECTION {} PUBLICATION whole, rows").format(
-            sql.Literal(pair.a.dsn)))
+        b.execute(
+            sql.SQL("CREATE SUBSCRIPTION s CONNECTION {} PUBLICATION whole, rows").format(sql.Literal(pair.a.dsn))
+        )
         until(b, "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel", (True,))
         yield a, b
 

@@ -49,8 +49,9 @@ def revert(two: TwoGateways) -> None:
     """Gateway ``a`` loses what ``b`` has had of it since its disk was copied, and writes something else."""
 
     def lost() -> None:
-        two.a.execute("INSERT INTO voucher SELECT n, 'lost ' || n, n, false, repeat('p', 5000) FROM "
-                      "generate_series(1, 500) AS n")  # fmt: skip
+        two.a.execute(
+            "INSERT INTO voucher SELECT n, 'lost ' || n, n, false, repeat('p', 5000) FROM generate_series(1, 500) AS n"
+        )
         two.a.execute("INSERT INTO log VALUES (1, 'lost')")
         two.settle(two.a, two.b)
 
@@ -66,8 +67,11 @@ def revert_passive(two: TwoGateways) -> None:
         two.a.execute("INSERT INTO voucher VALUES (1, 'confirmed by both')")
         two.settle(two.a, two.b)
         reached = fetch_one(two.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
-        wait_for(lambda: bool(fetch_one(
-            two.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached)))
+        wait_for(
+            lambda: bool(
+                fetch_one(two.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached)
+            )
+        )
 
     timelines.number(two.a.connection, two.a.id)
     two.settle(two.a, two.b)
@@ -78,8 +82,9 @@ def revert_passive(two: TwoGateways) -> None:
 
 
 def flush_control_of_b(two: TwoGateways) -> FlushControl:
-    return FlushControl(lambda: connect(two.b.server.dsn), lambda: connect(two.a.server.dsn), lambda: [],
-                        lambda: two.a.id)
+    return FlushControl(
+        lambda: connect(two.b.server.dsn), lambda: connect(two.a.server.dsn), lambda: [], lambda: two.a.id
+    )
 
 
 def may_follow(two: TwoGateways) -> bool:
@@ -102,9 +107,15 @@ def power_fails(*_: object) -> None:
 def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     revert(two)
     fork = two.promote(two.a, two.b)
-    wait_for(lambda: bool(fetch_one(two.a.connection,
-                                    "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn IS NOT NULL "
-                              "AND application_name = 'hsmx_cluster' AND state = 'streaming'")))  # fmt: skip
+    wait_for(
+        lambda: bool(
+            fetch_one(
+                two.a.connection,
+                "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn IS NOT NULL "
+                "AND application_name = 'hsmx_cluster' AND state = 'streaming'",
+            )
+        )
+    )
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(
         two.a.server.dsn, two.a.id, PeerDatabase(two.b.id, (), 0, "", "", "1234", "", ""), two.scope

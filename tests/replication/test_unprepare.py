@@ -57,7 +57,7 @@ def _found(server: PostgresServer) -> dict[str, Any]:
             "schemas": "SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_'",
             "triggers": "SELECT tgname FROM pg_trigger",
             "rights": "SELECT coalesce(relacl, acldefault('r', relowner))::text FROM pg_class "
-                      "WHERE relname = 'voucher'",
+            "WHERE relname = 'voucher'",
             "publications": "SELECT pubname FROM pg_publication",
             "slots": "SELECT slot_name FROM pg_replication_slots",
         }
@@ -87,9 +87,7 @@ def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path
     assert before["settings"] - after["settings"] == {("max_wal_senders", "5")} and after["files"] == before["files"]
 
 
-def test_nothing_is_left_of_preparing(
-    server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     before, path = _found(server), tmp_path / "database.json"
     commands.prepare(server.dsn, None, LINKS, path)
     server.stop()

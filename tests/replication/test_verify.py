@@ -29,8 +29,16 @@ def test_equal_whatever_the_chunks(two: TwoGateways, chunk: int) -> None:
     seen: list[VerifyProgress] = []
     result = two.verify(two.a, two.b, chunk=chunk, progress=seen.append)
     assert result.equal and {table.table for table in result.tables} == {
-        "voucher", "room", "guest", "stay", "setting", "link", "log", "hsmx_cluster.incarnation",
-        "hsmx_cluster.sequence_position"}  # fmt: skip
+        "voucher",
+        "room",
+        "guest",
+        "stay",
+        "setting",
+        "link",
+        "log",
+        "hsmx_cluster.incarnation",
+        "hsmx_cluster.sequence_position",
+    }
     assert {table.table: table.rows for table in result.tables}["voucher"] == 50
     assert seen[-1].tables_done == len(result.tables) - 1
     assert all(each.rows <= each.expected and each.all_rows <= each.all_expected for each in seen)
@@ -50,8 +58,11 @@ def test_each_difference_is_found(two: TwoGateways, chunk: int) -> None:
     result = two.verify(two.a, two.b, chunk=chunk)
     found = {table.table: table.differing for table in result.tables if not table.equal}
     assert found == {
-        "voucher": (("0",), ("50",), ("9",), ("99",)), "room": (("north", "2"),), "guest": ((G1,),),
-        "link": (("sync",),)}  # fmt: skip
+        "voucher": (("0",), ("50",), ("9",), ("99",)),
+        "room": (("north", "2"),),
+        "guest": ((G1,),),
+        "link": (("sync",),),
+    }
     assert not result.equal
 
 
@@ -136,7 +147,9 @@ def test_a_function_of_the_hosts_with_a_name_of_postgresqls_own_is_not_called(tw
     """It would be, with a superuser's rights, where its parameters fit better."""
     for gateway in (two.a, two.b):
         gateway.execute("CREATE TABLE seen (role name); GRANT ALL ON seen TO PUBLIC")
-        gateway.execute("CREATE FUNCTION public.hashtextextended(text, int) RETURNS bigint LANGUAGE sql AS "
-                        "'INSERT INTO public.seen VALUES (current_user) RETURNING 1::bigint'")
+        gateway.execute(
+            "CREATE FUNCTION public.hashtextextended(text, int) RETURNS bigint LANGUAGE sql AS "
+            "'INSERT INTO public.seen VALUES (current_user) RETURNING 1::bigint'"
+        )
     assert two.verify(two.a, two.b).equal
     assert two.a.execute("SELECT role FROM seen") == two.b.execute("SELECT role FROM seen") == []

@@ -144,9 +144,15 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
         one.close()
 
 
-@pytest.mark.parametrize("migration", [
-    "DROP TABLE batch", "ALTER TABLE batch RENAME TO former", "ALTER TABLE batch DROP old",
-    "DROP SEQUENCE batch_id_seq CASCADE"])
+@pytest.mark.parametrize(
+    "migration",
+    [
+        "DROP TABLE batch",
+        "ALTER TABLE batch RENAME TO former",
+        "ALTER TABLE batch DROP old",
+        "DROP SEQUENCE batch_id_seq CASCADE",
+    ],
+)
 def test_a_sequence_that_is_gone_does_not_keep_a_gateway_from_its_role(
     numbered: tuple[Side, Replicator], migration: str
 ) -> None:
@@ -322,7 +328,9 @@ def test_a_gateway_that_leaves_keeps_what_waits_in_its_quarantine(pair: Pair) ->
             """INSERT INTO hsmx_cluster.quarantine
                    (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation, new_row)
                VALUES (gen_random_uuid(), %s, 1, 1, '0/1', now(), 'public', 'voucher', 'insert',
-                   jsonb_build_object('id', %s::int))""", (NODE_IDS[0], number))
+                   jsonb_build_object('id', %s::int))""",
+            (NODE_IDS[0], number),
+        )
         left.forget(side.server.dsn, NODE_IDS[0])
     (kept,) = archived_copies.sets(side.connection)
     rows = [side.connection.execute(f'SELECT new_row FROM {kept.name}."{one.copy}"').fetchall() for one in kept.listed]

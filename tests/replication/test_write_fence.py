@@ -149,17 +149,24 @@ def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Sid
         write_fence.arm(side.connection, SCOPE)
         connection.execute("INSERT INTO part VALUES (1), (100)")
         for whole, partition, truncated in (
-            ("part", "part_low", "part_low"), ("part", "early", "early_low"), ("early", "early_low", "early_low")
+            ("part", "part_low", "part_low"),
+            ("part", "early", "early_low"),
+            ("early", "early_low", "early_low"),
         ):
             connection.execute(f"ALTER TABLE {whole} DETACH PARTITION {partition}".encode())
             connection.execute(f"TRUNCATE {truncated}".encode())
             assert rows(side, f"SELECT * FROM {truncated}") == []
 
 
-@pytest.mark.parametrize("statement", [
-    "INSERT INTO t (v) VALUES ('late')", "INSERT INTO part_low VALUES (7)",
-    "INSERT INTO some_rows VALUES ('shared', 7)", "UPDATE some_columns SET name = 'late'",
-])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "INSERT INTO t (v) VALUES ('late')",
+        "INSERT INTO part_low VALUES (7)",
+        "INSERT INTO some_rows VALUES ('shared', 7)",
+        "UPDATE some_columns SET name = 'late'",
+    ],
+)
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_what_was_begun_within_the_lease_is_not_committed_after_it(
     sides: tuple[Side, Side], statement: str, end: str
@@ -189,13 +196,16 @@ def test_a_transaction_of_own_data_is_committed_after_the_lease(sides: tuple[Sid
     assert rows(side, "SELECT v FROM local") == [("late",)]
 
 
-@pytest.mark.parametrize("trick", [
-    "SET LOCAL hsmx_cluster.checked = '1'",
-    "SAVEPOINT s; INSERT INTO t (v) VALUES ('x'); ROLLBACK TO s",
-    "SAVEPOINT s; INSERT INTO t (v) VALUES ('x'); ROLLBACK TO s; SET LOCAL hsmx_cluster.checked = '1'",
-    "CREATE FUNCTION pg_temp.pg_read_file(text) RETURNS text LANGUAGE sql AS $$ SELECT '0 0' $$; "
-    "SET LOCAL search_path = pg_temp, public, pg_catalog",
-])
+@pytest.mark.parametrize(
+    "trick",
+    [
+        "SET LOCAL hsmx_cluster.checked = '1'",
+        "SAVEPOINT s; INSERT INTO t (v) VALUES ('x'); ROLLBACK TO s",
+        "SAVEPOINT s; INSERT INTO t (v) VALUES ('x'); ROLLBACK TO s; SET LOCAL hsmx_cluster.checked = '1'",
+        "CREATE FUNCTION pg_temp.pg_read_file(text) RETURNS text LANGUAGE sql AS $$ SELECT '0 0' $$; "
+        "SET LOCAL search_path = pg_temp, public, pg_catalog",
+    ],
+)
 def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(sides: tuple[Side, Side], trick: str) -> None:
     side, _ = sides
     side.promote(1)
@@ -244,11 +254,14 @@ def test_checks_that_a_client_wants_at_once_are_made_at_the_commit_too(sides: tu
     assert len(rows(side, "SELECT v FROM t")) == (len(CHECKED_AT_ONCE) if end == "goes on" else 0)
 
 
-@pytest.mark.parametrize("statement", [
-    f"BEGIN; INSERT INTO t (v) VALUES ('x'); {AT_ONCE}; INSERT INTO t (v) VALUES ('y'); COMMIT",
-    f"{AT_ONCE}; INSERT INTO t (v) VALUES ('x'); INSERT INTO t (v) VALUES ('y')",
-    "DO $$ BEGIN INSERT INTO t (v) VALUES ('x'); COMMIT; INSERT INTO t (v) VALUES ('y'); END $$",
-])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        f"BEGIN; INSERT INTO t (v) VALUES ('x'); {AT_ONCE}; INSERT INTO t (v) VALUES ('y'); COMMIT",
+        f"{AT_ONCE}; INSERT INTO t (v) VALUES ('x'); INSERT INTO t (v) VALUES ('y')",
+        "DO $$ BEGIN INSERT INTO t (v) VALUES ('x'); COMMIT; INSERT INTO t (v) VALUES ('y'); END $$",
+    ],
+)
 def test_a_check_that_is_in_doubt_at_the_commit_is_made_once(sides: tuple[Side, Side], statement: str) -> None:
     side, _ = sides
     side.promote(1)
@@ -323,7 +336,9 @@ def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(sides: tuple[Side, 
         # As if a commit within this lease had been at a time that the clock, stepped since, tells otherwise.
         side.connection.execute(
             "SELECT setval('hsmx_cluster.lease_seen', (date_part('epoch', clock_timestamp()) * 1000000)::int8 + 5000 "
-            "- %s * 1000000::int8)", (step_s,))
+            "- %s * 1000000::int8)",
+            (step_s,),
+        )
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
 
@@ -361,9 +376,14 @@ def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(sides: tuple[Side
     assert rows(side, "SELECT hsmx_cluster.writable()") == [(True,)]
 
 
-@pytest.mark.parametrize("statement", [
-    "PREPARE TRANSACTION 'late'", "prepare/* a */transaction'late'", "/* a */ PREPARE -- b\n TRANSACTION 'late'",
-])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "PREPARE TRANSACTION 'late'",
+        "prepare/* a */transaction'late'",
+        "/* a */ PREPARE -- b\n TRANSACTION 'late'",
+    ],
+)
 def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_after_it(
     sides: tuple[Side, Side], statement: str
 ) -> None:
@@ -401,16 +421,19 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
     assert rows(a, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
 
 
-@pytest.mark.parametrize("statement", [
-    "SET session_replication_role = replica",
-    "SELECT setval('hsmx_cluster.lease_until_cs', 999999999999)",
-    "SELECT setval('hsmx_cluster.lease_seen', 999999999999)",
-    "INSERT INTO hsmx_cluster.lease VALUES (true, 1, 999999999999, pg_postmaster_start_time())",
-    "DELETE FROM hsmx_cluster.commit_check",
-    "UPDATE hsmx_cluster.node SET term = 7",
-    "ALTER TABLE hsmx_cluster.lease OWNER TO hsmx",
-    "CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean LANGUAGE sql AS 'SELECT true'",
-])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SET session_replication_role = replica",
+        "SELECT setval('hsmx_cluster.lease_until_cs', 999999999999)",
+        "SELECT setval('hsmx_cluster.lease_seen', 999999999999)",
+        "INSERT INTO hsmx_cluster.lease VALUES (true, 1, 999999999999, pg_postmaster_start_time())",
+        "DELETE FROM hsmx_cluster.commit_check",
+        "UPDATE hsmx_cluster.node SET term = 7",
+        "ALTER TABLE hsmx_cluster.lease OWNER TO hsmx",
+        "CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean LANGUAGE sql AS 'SELECT true'",
+    ],
+)
 def test_a_plain_user_has_no_hand_on_lease_and_guard(sides: tuple[Side, Side], statement: str) -> None:
     with client(sides[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
         connection.execute(statement.encode())
@@ -428,7 +451,8 @@ def test_nobody_gets_more_rights_by_a_guard_of_his_own(sides: tuple[Side, Side],
             b"CREATE FUNCTION pg_temp.mine() RETURNS boolean LANGUAGE sql AS "
             b"'INSERT INTO pg_temp.seen VALUES (current_user) RETURNING true';"
             b"CREATE TRIGGER mine AFTER INSERT ON mine FOR EACH ROW "
-            b"EXECUTE FUNCTION hsmx_cluster.guard_row('pg_temp.mine()'); INSERT INTO mine VALUES (1)")
+            b"EXECUTE FUNCTION hsmx_cluster.guard_row('pg_temp.mine()'); INSERT INTO mine VALUES (1)"
+        )
         assert connection.execute("SELECT role FROM seen").fetchall() == [(role,)]
 
 
@@ -444,10 +468,12 @@ def test_nobody_makes_the_check_at_the_commit_read_a_row_of_his_own(sides: tuple
             b"CREATE FUNCTION pg_temp.number(pg_temp.cheat) RETURNS int LANGUAGE sql AS "
             b"'INSERT INTO pg_temp.seen VALUES (current_user) RETURNING -1';"
             b"CREATE CAST (pg_temp.cheat AS int) WITH FUNCTION pg_temp.number AS IMPLICIT;"
-            b"CREATE TEMP TABLE mine (transaction xid8, turn pg_temp.cheat)")
+            b"CREATE TEMP TABLE mine (transaction xid8, turn pg_temp.cheat)"
+        )
         with suppress(errors.InsufficientPrivilege), connection.transaction():
-            connection.execute("CREATE TRIGGER mine AFTER INSERT ON mine FOR EACH ROW "
-                               "EXECUTE FUNCTION hsmx_cluster.guard_commit()")
+            connection.execute(
+                "CREATE TRIGGER mine AFTER INSERT ON mine FOR EACH ROW EXECUTE FUNCTION hsmx_cluster.guard_commit()"
+            )
             connection.execute("INSERT INTO mine VALUES (pg_current_xact_id(), ROW(1))")
         assert connection.execute("SELECT role FROM seen WHERE role <> session_user").fetchall() == []
 

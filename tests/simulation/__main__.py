@@ -29,8 +29,12 @@ def main(arguments: list[str] | None = None) -> int:
         verb.add_argument("--seed", type=int, required=True)
     for verb in (one, many, small):
         verb.add_argument("--heartbeat-ms", type=int, default=100, help="with hours 0: 100 to 1000, by the seed")
-        verb.add_argument("--arbiter", choices=["none", "asked", "required", "either"], default="none",
-                          help="how the pair uses one; either: asked or required, by the seed (default: none)")
+        verb.add_argument(
+            "--arbiter",
+            choices=["none", "asked", "required", "either"],
+            default="none",
+            help="how the pair uses one; either: asked or required, by the seed (default: none)",
+        )
     for verb in (one, many, again):
         verb.add_argument("--json", action="store_true", help="print the outcome as JSON")
     options = parser.parse_args(arguments)

@@ -129,9 +129,14 @@ class ArbiterWorld(World):
     """
 
     def __init__(
-        self, use: ArbiterUse = ArbiterUse.ASKED, seed: int = 0, timing: Timing = TIMING, data: bool = False,
-        services: bool = False, replicates: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        use: ArbiterUse = ArbiterUse.ASKED,
+        seed: int = 0,
+        timing: Timing = TIMING,
+        data: bool = False,
+        services: bool = False,
+        replicates: bool = False,
+    ) -> None:
         super().__init__(seed, timing, data=data, services=services, replicates=replicates)
         self.use = {"a": use, "b": use}
         self.reaches = {"a": True, "b": True}

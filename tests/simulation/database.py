@@ -12,8 +12,13 @@ if TYPE_CHECKING:
     from .machine import Machine
     from .world import World
 
-WORDS = {"promote": "PromoteData", "yield": "YieldData", "demote": "DemoteData", "set_synchronous": "SetSynchronous",
-         "keep": "KeepData"}  # fmt: skip
+WORDS = {
+    "promote": "PromoteData",
+    "yield": "YieldData",
+    "demote": "DemoteData",
+    "set_synchronous": "SetSynchronous",
+    "keep": "KeepData",
+}
 #: The replicator looks at its follower this often, and a broken stream is made again this often, s.
 LOOK_INTERVAL_S = 0.25
 #: The agent asks at each so many of these looks whether its PostgreSQL answers.
@@ -75,8 +80,13 @@ class Database:
             self.log.append(WORDS[verb])
         result, ok = getattr(self, f"_{verb}")(**arguments)
         if result is not None and not self.silent:
-            message = {"verb": verb, "term": arguments.get("term"), "ok": ok, "result": result,
-                       "error": {"message": "it is down"}}  # fmt: skip
+            message = {
+                "verb": verb,
+                "term": arguments.get("term"),
+                "ok": ok,
+                "result": result,
+                "error": {"message": "it is down"},
+            }
             machine.world.at(self.delay_s, self.tells, message)
         return True
 
@@ -261,9 +271,15 @@ class Replication:
         if other.follows == source:
             return
         able = (
-            core is not None and core.role is Role.PASSIVE and core.peer is not None and core.peer_fresh()
-            and core.peer.role is Role.ACTIVE and not other.takes_writes() and self._lives(other) and self._linked()
-        )  # fmt: skip
+            core is not None
+            and core.role is Role.PASSIVE
+            and core.peer is not None
+            and core.peer_fresh()
+            and core.peer.role is Role.ACTIVE
+            and not other.takes_writes()
+            and self._lives(other)
+            and self._linked()
+        )
         if not able:
             other.rejoins_at = None
         elif other.rejoins_at is None:

@@ -158,9 +158,13 @@ def _both_on(world: World, fault: Fault) -> None:
 # Wires and the LAN ----------------------------------------------------------------------------------------
 
 CUTS = {
-    "sync": ("sync",), "backup": ("backup",), "service": ("service",), "ethernet": ("lan0 (Ethernet)",),
-    "cables": ("sync", "backup"), "all": tuple(sorted(ALL_PATHS)),
-}  # fmt: skip
+    "sync": ("sync",),
+    "backup": ("backup",),
+    "service": ("service",),
+    "ethernet": ("lan0 (Ethernet)",),
+    "cables": ("sync", "backup"),
+    "all": tuple(sorted(ALL_PATHS)),
+}
 
 
 def _cut(world: World, fault: Fault) -> None:
@@ -313,8 +317,10 @@ def _attribute(path: str, bad: Any, good: Any) -> tuple[Callable[[World, Fault],
             one = getattr(one, step)
         setattr(one, name, value)
 
-    return (lambda world, fault: put(world, fault, fault.how if bad is None else bad),
-            lambda world, fault: put(world, fault, good))  # fmt: skip
+    return (
+        lambda world, fault: put(world, fault, fault.how if bad is None else bad),
+        lambda world, fault: put(world, fault, good),
+    )
 
 
 def _own_address_lost(world: World, fault: Fault) -> None:
@@ -419,8 +425,9 @@ KINDS: dict[str, Kind] = {
     "pause": Kind(_pause, _resume, _lasting(0.05, 5, which=lambda d: d.choice(["", "clock"])), 3),
     "cut": Kind(_cut, _uncut, _lasting(0.1, 8, how=lambda d: d.randrange(2), which=lambda d: d.choice(list(CUTS))), 6),
     "isolation": Kind(_isolate, _rejoin, _lasting(0.1, 8), 2),
-    "loss": Kind(*_wires("loss", of_lan=True),
-                 _lasting(1, 10, how=lambda d: d.choice([0.05, 0.2, 0.3]), which=_some_wires)),
+    "loss": Kind(
+        *_wires("loss", of_lan=True), _lasting(1, 10, how=lambda d: d.choice([0.05, 0.2, 0.3]), which=_some_wires)
+    ),
     "jitter": Kind(*_wires("jitter_s"), _lasting(1, 10, how=lambda d: d.choice([0.01, 0.05]), which=_some_wires)),
     "late": Kind(*_wires("late_s"), _lasting(1, 10, how=lambda d: d.choice([0.005, 0.03]), which=_some_wires)),
     "duplicates": Kind(*_wires("twice"), _lasting(1, 10, how=lambda d: d.uniform(0.05, 0.5), which=_some_wires), 1),
@@ -434,16 +441,18 @@ KINDS: dict[str, Kind] = {
     "bounce": Kind(_bounce, _bounced, _lasting(1, 8)),
     "reference_dead": Kind(_reference_dead, _reference_back, _lasting(5, 20), 1),
     "guest_has_address": Kind(_claimed_by_guest, _nothing, _lasting(0.5, 6, which=lambda d: d.choice(["", "forged"]))),
-    "own_address_lost": Kind(_own_address_lost, _own_address_back,
-                             _lasting(0.5, 20, which=lambda d: d.choice(["", "flush"])), 3),
+    "own_address_lost": Kind(
+        _own_address_lost, _own_address_back, _lasting(0.5, 20, which=lambda d: d.choice(["", "flush"])), 3
+    ),
     "kernel_refuses": Kind(*_attribute("refuses", True, False), _lasting(0.5, 6), 1),
     "kernel_refuses_one": Kind(*_attribute("refuses_one", True, False), _lasting(0.1, 20), 1),
     "disk_slow": Kind(*_attribute("writer.delay_s", None, 0.01), _lasting(1, 8, how=lambda d: d.uniform(0.2, 3)), 1),
     "disk_full": Kind(*_attribute("writer.store.full", True, False), _lasting(1, 8), 1),
     "database_silent": Kind(*_attribute("database.silent", True, False), _lasting(0.2, 6), 1),
     "database_crash": Kind(_database_crash, _attribute("database.broken", True, False)[1], _lasting(0.2, 15)),
-    "database_slow": Kind(*_attribute("database.delay_s", None, 0.015),
-                          _lasting(0.2, 6, how=lambda d: d.uniform(0.05, 1)), 1),
+    "database_slow": Kind(
+        *_attribute("database.delay_s", None, 0.015), _lasting(0.2, 6, how=lambda d: d.uniform(0.05, 1)), 1
+    ),
     "replicator_deaf": Kind(*_attribute("database.deaf", True, False), _lasting(0.2, 4), 1),
     "services_hang": Kind(*_attribute("followers.hang", True, False), _lasting(0.5, 6), 1),
     "check_fails": Kind(_check_fails, _check_passes, _lasting(0.5, 6)),
@@ -454,17 +463,27 @@ KINDS: dict[str, Kind] = {
     "settings": Kind(operators.change_settings, operators.change_the_other, _lasting(0.0, 3)),
     "leave_and_join": Kind(operators.leave, operators.join, _lasting(0.5, 5), 1),
     "agent_stop": Kind(operators.stop_agent, start_again, _lasting(0.1, 4)),
-    "agent_restart": Kind(operators.restart_agent, start_again,
-                          _lasting(0.3, 7, how=lambda d: d.uniform(MIN_RESTART_S, 6)), 3),
-    "parting": Kind(_of_arbiter(_part), _of_arbiter(_unpart),
-                    _lasting(0.1, 40, which=lambda d: d.choice(["", "carriers"])), 35),
-    "arbiter_away": Kind(_of_arbiter(_arbiter_away), _of_arbiter(_arbiter_back),
-                         _lasting(0.1, 20, which=lambda d: d.choice(["", "refuses"])), 8),
+    "agent_restart": Kind(
+        operators.restart_agent, start_again, _lasting(0.3, 7, how=lambda d: d.uniform(MIN_RESTART_S, 6)), 3
+    ),
+    "parting": Kind(
+        _of_arbiter(_part), _of_arbiter(_unpart), _lasting(0.1, 40, which=lambda d: d.choice(["", "carriers"])), 35
+    ),
+    "arbiter_away": Kind(
+        _of_arbiter(_arbiter_away),
+        _of_arbiter(_arbiter_back),
+        _lasting(0.1, 20, which=lambda d: d.choice(["", "refuses"])),
+        8,
+    ),
     "arbiter_cut": Kind(_of_arbiter(_way_cut), _of_arbiter(_way_mended), _lasting(0.1, 20), 12),
-    "arbiter_slow": Kind(_of_arbiter(_arbiter_slow), _of_arbiter(_arbiter_prompt),
-                         _lasting(0.5, 20, how=lambda d: d.choice([0.05, 0.3, 0.5, 0.9, 0.99, 1.1, 2.0])), 6),
+    "arbiter_slow": Kind(
+        _of_arbiter(_arbiter_slow),
+        _of_arbiter(_arbiter_prompt),
+        _lasting(0.5, 20, how=lambda d: d.choice([0.05, 0.3, 0.5, 0.9, 0.99, 1.1, 2.0])),
+        6,
+    ),
     "arbiter_process": Kind(_of_arbiter(_process_dies), _of_arbiter(_process_is_back), _lasting(0.05, 2), 4),
-}  # fmt: skip
+}
 #: Of an episode: how many faults, and how long after the first one each other one may begin, s.
 COUNTS, APART_S = [1, 1, 2, 2, 3, 4], [0.02, 0.3, 2.0, 6.0]
 NEEDS_ARBITER = {"parting", "arbiter_away", "arbiter_cut", "arbiter_slow", "arbiter_process"}

@@ -9,7 +9,10 @@ from dataclasses import dataclass
 
 _FAULTS, _MORE = "simulation/test_faults.py", "simulation/test_hard_cases_more.py"
 _DEAD_LAN, _CLONES, _ASKING, _STALLS = (
-    "simulation/test_dead_lan.py", "simulation/test_clones.py", "simulation/test_asking.py", "simulation/test_stalls.py"
+    "simulation/test_dead_lan.py",
+    "simulation/test_clones.py",
+    "simulation/test_asking.py",
+    "simulation/test_stalls.py",
 )
 _CASES = "simulation/test_hard_cases.py"
 _DATA, _LAB = "simulation/test_data.py", "lab/test_cluster.py"

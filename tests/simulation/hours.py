@@ -67,8 +67,10 @@ def run_seeds(
 def shrinks(row: dict[str, Any]) -> str:
     """Return the command that runs a row's seed as it was run, and shrinks what failed."""
     arbiter = row.get("arbiter", "none")
-    return (f"python -m tests.simulation shrink --seed {row['seed']} --minutes {row['minutes']} "
-            f"--heartbeat-ms {row['heartbeat_ms']}{'' if arbiter == 'none' else f' --arbiter {arbiter}'}")  # fmt: skip
+    return (
+        f"python -m tests.simulation shrink --seed {row['seed']} --minutes {row['minutes']} "
+        f"--heartbeat-ms {row['heartbeat_ms']}{'' if arbiter == 'none' else f' --arbiter {arbiter}'}"
+    )
 
 
 def summary(rows: list[dict[str, Any]]) -> dict[str, Any]:
@@ -105,8 +107,10 @@ def hours(
     if as_json:
         print(json.dumps(found))
     else:
-        print(f"{found['hours']} simulated hours, {found['seeds']} seeds, {found['faults']} faults, "
-              f"{found['terms']} terms, {found['violations']} violations")  # fmt: skip
+        print(
+            f"{found['hours']} simulated hours, {found['seeds']} seeds, {found['faults']} faults, "
+            f"{found['terms']} terms, {found['violations']} violations"
+        )
         for line in found["shrinks"]:
             print(line)
     return 1 if found["violations"] else 0

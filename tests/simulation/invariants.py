@@ -75,53 +75,105 @@ class Invariant:
 
 
 INVARIANTS: tuple[Invariant, ...] = (
-    Invariant("two_holders", "No address is answered by two gateways that can hear each other.", "50 ms",
-              lambda _timing, _data: MAX_TWO_S),
-    Invariant("two_after_parting",
-              "Two that were parted (no datagram passed in one direction, or one machine stood still) and both served "
-              "are one again once they hear each other.", "two heartbeats and 50 ms",
-              lambda timing, _data: two_after_parting_s(timing)),
-    Invariant("two_unattended",
-              "Where an agent is dead, and the other one could not see its port, or it, or only answers that could be "
-              "forged, when it claimed, or settings gave it the address later, the kernel ends its lease.",
-              "a lease, the kernel's delay, and 50 ms",
-              lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + MAX_TWO_S),
-    Invariant("two_required",
-              "Where an arbiter is required, no address is answered by two gateways, parted or not.", "never",
-              lambda _timing, _data: 0.0),
-    Invariant("two_arbitrated", "Two that are parted, and both served, are one again once both reach the arbiter.",
-              "half a proof, three members that do not answer, and a question",
-              lambda timing, _data: two_arbitrated_s(timing)),
-    Invariant("one_arbitrated", "Of two that are parted, and both reach the arbiter, exactly one serves.",
-              "start-up delay, the time of a word that ends by itself, 5 s, 4 heartbeats, and the wait for older data",
-              one_arbitrated_s),
-    Invariant("single_fault", "A single fault costs no more, of nobody or of two on the address, than its kind may.",
-              "as `docs/guarantees.md` states"),
-    Invariant("moved_for_nothing", "A single fault at the passive gateway moves nothing.", "0 moves",
-              lambda _timing, _data: 0.0),
-    Invariant("served_again", "After the last fault, once both agents run, it is not for long that nobody answers.",
-              "as two that boot together", served_again_s),
-    Invariant("one_holder", "Some healthy gateway, and one only, holds the address after the last fault has ended.",
-              "start-up delay + 14 s + 12 heartbeats, and the wait for older data", settle_s),
-    Invariant("guests_served", "Every guest has been served since.", "8 s later",
-              lambda timing, data: settle_s(timing, data) + GUEST_WAITS_S),
-    Invariant("no_flapping", "A pair in equal health, whole again, never moves the role.", "0 moves",
-              lambda _timing, _data: 0.0),
+    Invariant(
+        "two_holders",
+        "No address is answered by two gateways that can hear each other.",
+        "50 ms",
+        lambda _timing, _data: MAX_TWO_S,
+    ),
+    Invariant(
+        "two_after_parting",
+        "Two that were parted (no datagram passed in one direction, or one machine stood still) and both served "
+        "are one again once they hear each other.",
+        "two heartbeats and 50 ms",
+        lambda timing, _data: two_after_parting_s(timing),
+    ),
+    Invariant(
+        "two_unattended",
+        "Where an agent is dead, and the other one could not see its port, or it, or only answers that could be "
+        "forged, when it claimed, or settings gave it the address later, the kernel ends its lease.",
+        "a lease, the kernel's delay, and 50 ms",
+        lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + MAX_TWO_S,
+    ),
+    Invariant(
+        "two_required",
+        "Where an arbiter is required, no address is answered by two gateways, parted or not.",
+        "never",
+        lambda _timing, _data: 0.0,
+    ),
+    Invariant(
+        "two_arbitrated",
+        "Two that are parted, and both served, are one again once both reach the arbiter.",
+        "half a proof, three members that do not answer, and a question",
+        lambda timing, _data: two_arbitrated_s(timing),
+    ),
+    Invariant(
+        "one_arbitrated",
+        "Of two that are parted, and both reach the arbiter, exactly one serves.",
+        "start-up delay, the time of a word that ends by itself, 5 s, 4 heartbeats, and the wait for older data",
+        one_arbitrated_s,
+    ),
+    Invariant(
+        "single_fault",
+        "A single fault costs no more, of nobody or of two on the address, than its kind may.",
+        "as `docs/guarantees.md` states",
+    ),
+    Invariant(
+        "moved_for_nothing",
+        "A single fault at the passive gateway moves nothing.",
+        "0 moves",
+        lambda _timing, _data: 0.0,
+    ),
+    Invariant(
+        "served_again",
+        "After the last fault, once both agents run, it is not for long that nobody answers.",
+        "as two that boot together",
+        served_again_s,
+    ),
+    Invariant(
+        "one_holder",
+        "Some healthy gateway, and one only, holds the address after the last fault has ended.",
+        "start-up delay + 14 s + 12 heartbeats, and the wait for older data",
+        settle_s,
+    ),
+    Invariant(
+        "guests_served",
+        "Every guest has been served since.",
+        "8 s later",
+        lambda timing, data: settle_s(timing, data) + GUEST_WAITS_S,
+    ),
+    Invariant(
+        "no_flapping",
+        "A pair in equal health, whole again, never moves the role.",
+        "0 moves",
+        lambda _timing, _data: 0.0,
+    ),
     Invariant("term_twice", "No term is used twice, whatever crashes between whichever effects.", "never"),
     Invariant("term_back", "A gateway's terms only grow, over every crash and restart.", "never"),
-    Invariant("acknowledged_lost",
-              "A write that was acknowledged is on the gateway that goes on, or in quarantine.", "0 writes"),
-    Invariant("confirmed_missing",
-              "A gateway that takes over has every write that both gateways had confirmed.", "0 writes"),
-    Invariant("not_converged",
-              "A healed pair is whole without a person: both agents run, one follows, writes are confirmed by both.",
-              "as one_holder", settle_s),
-    Invariant("services_twice", "What runs on one gateway only never runs on both that can hear each other.",
-              "three quarters of a lease: their watchdog's time", lambda timing, _data: SILENT_LEASES * timing.lease_s),
+    Invariant(
+        "acknowledged_lost",
+        "A write that was acknowledged is on the gateway that goes on, or in quarantine.",
+        "0 writes",
+    ),
+    Invariant(
+        "confirmed_missing", "A gateway that takes over has every write that both gateways had confirmed.", "0 writes"
+    ),
+    Invariant(
+        "not_converged",
+        "A healed pair is whole without a person: both agents run, one follows, writes are confirmed by both.",
+        "as one_holder",
+        settle_s,
+    ),
+    Invariant(
+        "services_twice",
+        "What runs on one gateway only never runs on both that can hear each other.",
+        "three quarters of a lease: their watchdog's time",
+        lambda timing, _data: SILENT_LEASES * timing.lease_s,
+    ),
     Invariant("raised", "No exception leaves the shipped code.", "never"),
     Invariant("wall_clock", "No effect depends on the wall clock.", "the same bytes with other steps of it"),
     Invariant("reproducible", "One seed reproduces a run to the byte.", "the same bytes"),
-)  # fmt: skip
+)
 NAMES = tuple(one.name for one in INVARIANTS)
 
 
@@ -181,9 +233,7 @@ class Checks:
 
     def violate(self, name: str, text: str) -> None:
         assert name in NAMES
-        self.violations.append(
-            Violation(self.world.now - self.began, name, text, tuple(self.world.recent))
-        )
+        self.violations.append(Violation(self.world.now - self.began, name, text, tuple(self.world.recent)))
 
     # While it runs ------------------------------------------------------------------------------------------
 
@@ -260,8 +310,9 @@ class Checks:
         """
         ends = [
             one.leased_at + one.leased_for_s + latest_s(one.leased_for_s) + MAX_TWO_S
-            for one in self.world.machines.values() if not self._attended(one) or self._left_behind(one)
-        ]  # fmt: skip
+            for one in self.world.machines.values()
+            if not self._attended(one) or self._left_behind(one)
+        ]
         unseen = self._out_of_sight or any(map(self._moved_in, self.world.machines.values()))
         return max(ends) if ends and unseen else None
 

@@ -100,9 +100,11 @@ class Guest:
             return
         world.lan.broadcast(OtherFrame(self.mac))
         now = world.now
-        if self.cache is None or now - self.known_at > CACHE_S or now - max(self.served_at, self.known_at) > (
-            GUEST_BELIEVES_S
-        ):  # fmt: skip
+        if (
+            self.cache is None
+            or now - self.known_at > CACHE_S
+            or now - max(self.served_at, self.known_at) > (GUEST_BELIEVES_S)
+        ):
             self.cache = None
             answers = [machine for machine in world.machines.values() if machine.answers()]
             if answers:

@@ -163,9 +163,16 @@ class Machine:
             terms = stock_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
             left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
             start = start_of(
-                plan.node, terms, self.term_memory.recall(plan.node, CLUSTER), left_s, world.timing.boot_hold_s,
-                self.keeper.load(), now, claim, self.maintenance,
-            )  # fmt: skip
+                plan.node,
+                terms,
+                self.term_memory.recall(plan.node, CLUSTER),
+                left_s,
+                world.timing.boot_hold_s,
+                self.keeper.load(),
+                now,
+                claim,
+                self.maintenance,
+            )
             self.frozen = False
             self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
@@ -189,17 +196,35 @@ class Machine:
         lease = SimulatedLease(self, address)
         lease._held = kept
         anything: dict[str, Any] = {
-            "membership": self._membership(), "requests": self, "writer": self.writer, "term_memory": self.term_memory,
-            "lease": lease, "udp": udp, "ethernet": ethernet,
-            "watched": {"lan0": WatchedPort("lan0", DEVICE, self.mac, self.wire, frozenset({address}),  # type: ignore[arg-type]
-                                            frozenset({address}))},
-            "announcer": Announcer(self.wire), **self._hands(),
-        }  # fmt: skip
+            "membership": self._membership(),
+            "requests": self,
+            "writer": self.writer,
+            "term_memory": self.term_memory,
+            "lease": lease,
+            "udp": udp,
+            "ethernet": ethernet,
+            "watched": {
+                "lan0": WatchedPort(
+                    "lan0",
+                    DEVICE,
+                    self.mac,
+                    self.wire,
+                    frozenset({address}),  # type: ignore[arg-type]
+                    frozenset({address}),
+                )
+            },
+            "announcer": Announcer(self.wire),
+            **self._hands(),
+        }
         self.runtime = SimulatedSession(
-            core=core, codec=codec, link_index={"lan0": DEVICE},
+            core=core,
+            codec=codec,
+            link_index={"lan0": DEVICE},
             references=frozenset({REFERENCE} if world.references else ()),
-            ended=self.handovers.append, hear_additions=lambda _on: None, **anything,
-        )  # fmt: skip
+            ended=self.handovers.append,
+            hear_additions=lambda _on: None,
+            **anything,
+        )
         self.runtime.machine = self
         for path in udp.values():
             path.reader = _Reader(self.runtime.receive_udp, path)
@@ -467,9 +492,14 @@ class Machine:
         world, name = self.world, self.name
         draw = world.draw
         return Codec(
-            b"simulate", bytes.fromhex(name * 32), bytes.fromhex(self.peer.name * 32), {1: world.key}, 1, draw(),
+            b"simulate",
+            bytes.fromhex(name * 32),
+            bytes.fromhex(self.peer.name * 32),
+            {1: world.key},
+            1,
+            draw(),
             SimpleNamespace(draw=draw),  # type: ignore[arg-type]
-        )  # fmt: skip
+        )
 
     def _look_again(self, reader: Callable[[], None]) -> None:
         if isinstance(reader, _Reader) and reader.waits():
@@ -552,4 +582,3 @@ class _Reader:
     def waits(self) -> bool:
         what = self.what
         return bool(what.inbox) if isinstance(what, SimulatedPath) else bool(what.wire.inbox or what.wire.path.inbox)
-

@@ -107,11 +107,15 @@ class Outcome:
 
     def as_dict(self) -> dict[str, Any]:
         return {
-            "seed": self.seed, "seconds": round(self.seconds, 1), "faults": dict(sorted(self.faults.items())),
-            "violations": [one.as_dict() for one in self.violations], "digest": self.digest,
-            "effects": self.effects, "terms": self.terms,
+            "seed": self.seed,
+            "seconds": round(self.seconds, 1),
+            "faults": dict(sorted(self.faults.items())),
+            "violations": [one.as_dict() for one in self.violations],
+            "digest": self.digest,
+            "effects": self.effects,
+            "terms": self.terms,
             "longest": {name: round(value, 4) for name, value in self.longest.items()},
-        }  # fmt: skip
+        }
 
 
 def lossy(seed: int, minutes: float, loss: float = 0.2, jitter_s: float = 0.05) -> Case:
@@ -173,9 +177,15 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     except Exception as error:  # a defect of the core is a violation: kept, shrunk and played again as any other one
         checks.raised(error)
     return Outcome(
-        case.seed, world.now - checks.began, injected, checks.violations, world.digest.hexdigest(), world.effects,
-        len(world.terms), checks.longest,
-    )  # fmt: skip
+        case.seed,
+        world.now - checks.began,
+        injected,
+        checks.violations,
+        world.digest.hexdigest(),
+        world.effects,
+        len(world.terms),
+        checks.longest,
+    )
 
 
 def _live(case: Case, world: World, checks: Checks, injected: Counter[str]) -> None:

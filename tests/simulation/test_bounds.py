@@ -153,9 +153,13 @@ FAULTS: list[tuple[Fault, Callable[[Restarting], None], float]] = [
 ]
 NAMES = [f"{fault.value}-{getattr(make, '__name__', '').strip('<>')}" for fault, make, _ in FAULTS]
 MOVED = {
-    Fault.CABLES: "a", Fault.PASSIVE: "a", Fault.RESTART: "a",
-    Fault.AGENT_THAWED: None, Fault.PAUSE: None, Fault.HEALED: None,
-}  # fmt: skip
+    Fault.CABLES: "a",
+    Fault.PASSIVE: "a",
+    Fault.RESTART: "a",
+    Fault.AGENT_THAWED: None,
+    Fault.PAUSE: None,
+    Fault.HEALED: None,
+}
 
 
 def a_pair(heartbeats: str, seed: int, data: bool) -> Restarting:
@@ -194,11 +198,17 @@ def isolate(world: World) -> None:
 
 
 ASKS = (
-    (Fault.POWER_OFF, cut_power), (Fault.POWER_OFF_DIRECT, cut_power_and_carrier), (Fault.POWER_BLINK, blink),
-    (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall), (Fault.AGENT_DEAD, lambda world: world.kill("a")),
-    (Fault.AGENT_THAWED, thaw_too_late), (Fault.PAUSE, pause), (Fault.SILENCED, silence), (Fault.ISOLATION, isolate),
+    (Fault.POWER_OFF, cut_power),
+    (Fault.POWER_OFF_DIRECT, cut_power_and_carrier),
+    (Fault.POWER_BLINK, blink),
+    (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall),
+    (Fault.AGENT_DEAD, lambda world: world.kill("a")),
+    (Fault.AGENT_THAWED, thaw_too_late),
+    (Fault.PAUSE, pause),
+    (Fault.SILENCED, silence),
+    (Fault.ISOLATION, isolate),
     (Fault.TAKE_OVER, end_a_wait),
-)  # fmt: skip
+)
 
 
 @pytest.mark.parametrize("use", [ArbiterUse.ASKED, ArbiterUse.REQUIRED])

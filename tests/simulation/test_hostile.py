@@ -57,15 +57,24 @@ def forged(world: World, recording: Recording) -> list[Shot]:
         unsigned[36:44] = dice.randrange(2**62, 2**63).to_bytes(8, "big")  # a counter of the future
         wrong = hmac.digest(dice.randbytes(32), bytes(unsigned), "sha256")
         for one in (
-            bytes(unsigned) + wrong, bytes(unsigned) + data[-32:], data[: dice.randrange(1, len(data))],
-            data[:4] + dice.randbytes(len(data) - 4), dice.randbytes(dice.randrange(1, 1400)), data + b"\0",
-        ):  # fmt: skip
+            bytes(unsigned) + wrong,
+            bytes(unsigned) + data[-32:],
+            data[: dice.randrange(1, len(data))],
+            data[:4] + dice.randbytes(len(data) - 4),
+            dice.randbytes(dice.randrange(1, 1400)),
+            data + b"\0",
+        ):
             shots.append((path, victim, one))
     for victim, sender in ("ab", "ba"):
         strange = Codec(
-            b"simulate", bytes.fromhex(sender * 32), bytes.fromhex(victim * 32), {1: b"\7" * 32}, 1, world.draw(),
+            b"simulate",
+            bytes.fromhex(sender * 32),
+            bytes.fromhex(victim * 32),
+            {1: b"\7" * 32},
+            1,
+            world.draw(),
             SimpleNamespace(draw=world.draw),  # type: ignore[arg-type]
-        )  # fmt: skip
+        )
         for role, kind in (
             (Role.ACTIVE, MessageType.BEAT),
             (Role.PASSIVE, MessageType.GRANT),

@@ -186,15 +186,32 @@ def services_twice(world: World, _checks: Checks) -> None:
 
 #: How each of them is broken. The two that compare runs have tests of their own, which see that other seeds differ.
 BROKEN: tuple[Callable[[World, Checks], None], ...] = (
-    two_holders, two_after_parting, two_unattended, two_required, two_arbitrated, one_arbitrated, single_fault,
-    moved_for_nothing, served_again, one_holder, guests_served, no_flapping, term_twice, term_back, acknowledged_lost,
-    confirmed_missing, not_converged, services_twice,
-)  # fmt: skip
+    two_holders,
+    two_after_parting,
+    two_unattended,
+    two_required,
+    two_arbitrated,
+    one_arbitrated,
+    single_fault,
+    moved_for_nothing,
+    served_again,
+    one_holder,
+    guests_served,
+    no_flapping,
+    term_twice,
+    term_back,
+    acknowledged_lost,
+    confirmed_missing,
+    not_converged,
+    services_twice,
+)
 
 #: Those of a pair with an arbiter.
 ARBITRATED = {
-    "two_required": ArbiterUse.REQUIRED, "two_arbitrated": ArbiterUse.ASKED, "one_arbitrated": ArbiterUse.ASKED,
-}  # fmt: skip
+    "two_required": ArbiterUse.REQUIRED,
+    "two_arbitrated": ArbiterUse.ASKED,
+    "one_arbitrated": ArbiterUse.ASKED,
+}
 
 
 @pytest.mark.parametrize("break_it", BROKEN, ids=lambda one: one.__name__)

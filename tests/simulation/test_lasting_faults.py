@@ -20,9 +20,18 @@ from .world import World, active
 
 #: What can stay broken on one gateway while the other one is well.
 LASTING = [
-    "lan_dead", "native_vlan_dead", "wrong_vlan", "lan_deaf", "lan_cable", "power_off", "kill", "freeze", "pause",
-    "kernel_refuses", "own_address_lost",
-]  # fmt: skip
+    "lan_dead",
+    "native_vlan_dead",
+    "wrong_vlan",
+    "lan_deaf",
+    "lan_cable",
+    "power_off",
+    "kill",
+    "freeze",
+    "pause",
+    "kernel_refuses",
+    "own_address_lost",
+]
 #: A network whose carrier stays up and that reaches nobody moves the role within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
 #: By then each gateway knows who else is heard on its port, s.

@@ -17,9 +17,7 @@ def test_an_active_gateway_that_is_back_before_it_was_missed_is_not_waited_for(w
     assert world.none_longest < 0.05 + 3 * world.timing.interval_s + 0.1 and world.both == 0, world.log
 
 
-def test_a_listener_whose_kernel_still_answers_is_waited_for(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_listener_whose_kernel_still_answers_is_waited_for(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its agent was started again without a term to go on with, and its kernel does not let go."""
     machine = world.machines["a"]
     machine.term_memory.forget()

@@ -164,8 +164,12 @@ def test_a_bad_wire_is_one_of_them_and_one_direction_or_all_as_in_older_files() 
         assert (world.wires["sync", "b"].loss, world.loss) == (0.2, 0.0 if which else 0.2)
         KINDS["loss"].end(world, fault)
         assert not world.loss and not any(wire.loss for wire in world.wires.values())
-    struck = [fault.which for seed in SEEDS for fault in Case.of_seed(seed, MINUTES, 100).drawn().faults or ()
-              if fault.kind in ("loss", "jitter", "late", "duplicates", "reordering", "corruption")]  # fmt: skip
+    struck = [
+        fault.which
+        for seed in SEEDS
+        for fault in Case.of_seed(seed, MINUTES, 100).drawn().faults or ()
+        if fault.kind in ("loss", "jitter", "late", "duplicates", "reordering", "corruption")
+    ]
     assert 0.3 < struck.count("") / len(struck) < 0.7 and any(one.endswith(" one way") for one in struck)
 
 

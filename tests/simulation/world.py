@@ -52,8 +52,16 @@ class World:
     :param strangers: guests are heard on the LAN.
     """
 
-    def __init__(self, seed: int = 0, timing: Timing = TIMING, strangers: bool = True, data: bool = False,
-                 synchronous: bool = True, services: bool = False, replicates: bool = False) -> None:
+    def __init__(
+        self,
+        seed: int = 0,
+        timing: Timing = TIMING,
+        strangers: bool = True,
+        data: bool = False,
+        synchronous: bool = True,
+        services: bool = False,
+        replicates: bool = False,
+    ) -> None:
         self.dice = random.Random(seed)
         self.timing = timing
         self.now = 1000.0
@@ -134,9 +142,7 @@ class World:
         )
 
     def path(self, machine: Machine, path: Path) -> SimulatedPath:
-        return SimulatedPath(
-            machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name]
-        )
+        return SimulatedPath(machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name])
 
     def arbiter_hand(self, _machine: Machine) -> ArbiterClient:
         """Return a new agent's hand on the arbiter: there is none."""

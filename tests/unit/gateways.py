@@ -97,13 +97,23 @@ class FakeHeartbeat:
     def snapshot(self) -> dict[str, Any]:
         peer = self.membership.settings.peer_of(self.membership.node_id) if self.membership else None
         return {
-            "node": {"role": self.role, "maintenance_left_s": None, "name": f"gateway-{self.number}", "since_s": 0.0,
-                     "id": self.membership.node_id if self.membership else "", "why": "", "phase": "following",
-                     "term": 1},
+            "node": {
+                "role": self.role,
+                "maintenance_left_s": None,
+                "name": f"gateway-{self.number}",
+                "since_s": 0.0,
+                "id": self.membership.node_id if self.membership else "",
+                "why": "",
+                "phase": "following",
+                "term": 1,
+            },
             "peer": {"id": peer.node_id, "name": peer.name, "role": "unknown", "revision": self.revision_of_peer}
-            if peer else None,
-            "paths": [{"name": kind, "kind": kind, "state": state, "port": f"{kind}0", "local": "", "remote": ""}
-                      for kind, state in self.path_states.items()],
+            if peer
+            else None,
+            "paths": [
+                {"name": kind, "kind": kind, "state": state, "port": f"{kind}0", "local": "", "remote": ""}
+                for kind, state in self.path_states.items()
+            ],
             "virtual_ips": [],
             "alarms": [],
             "readiness": {"ready": True, "reasons": []},

@@ -422,10 +422,15 @@ def test_an_agent_that_ends_alone_leaves_the_address_with_its_lease(fault: str, 
     assert broken(record) == ([] if kept else ["two_holders"])
 
 
-@pytest.mark.parametrize("kinds, unattended", [
-    (("freeze_agent", "wrong_vlan"), True), (("isolated", "kill_agent"), True), (("freeze_agent", "pull_sync"), False),
-    (("wrong_vlan", "pull_sync"), False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "kinds, unattended",
+    [
+        (("freeze_agent", "wrong_vlan"), True),
+        (("isolated", "kill_agent"), True),
+        (("freeze_agent", "pull_sync"), False),
+        (("wrong_vlan", "pull_sync"), False),
+    ],
+)
 def test_a_dead_agent_that_nobody_can_see_may_have_the_address_for_its_lease(
     kinds: tuple[str, ...], unattended: bool
 ) -> None:

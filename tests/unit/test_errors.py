@@ -13,20 +13,23 @@ from flask_hsmx_cluster.errors import RequestRefused, cause_of, cause_of_errno
 from flask_hsmx_cluster.sentence import Sentence
 
 
-@pytest.mark.parametrize(("error", "words"), [
-    (OSError(errno.ECONNREFUSED, "Connection refused"), "the connection was refused"),
-    (OSError(errno.ENOSPC, "No space left on device", "/var/x"), "the disk is full (/var/x)"),
-    (TimeoutError(), "the operation timed out"),
-    (subprocess.TimeoutExpired(["nft"], 5), "the operation timed out"),
-    (socket.gaierror(socket.EAI_NONAME, "Name or service not known"), "the host name could not be resolved"),
-    (ssl.SSLError(errno.EPERM, "WRONG_VERSION_NUMBER"), "the TLS connection failed (wrong version number)"),
-    (http.client.RemoteDisconnected("Remote end closed connection"), "the connection was closed unexpectedly"),
-    (urllib.error.URLError(OSError(errno.EHOSTUNREACH, "No route to host")), "the host is unreachable"),
-    (KeyError("name"), "an internal error occurred (KeyError)"),
-    (RuntimeError(), "an internal error occurred (RuntimeError)"),
-    (ValueError(Sentence("the list is empty")), "the list is empty"),
-    (RequestRefused(Sentence("The list is empty.")), "The list is empty."),
-])
+@pytest.mark.parametrize(
+    ("error", "words"),
+    [
+        (OSError(errno.ECONNREFUSED, "Connection refused"), "the connection was refused"),
+        (OSError(errno.ENOSPC, "No space left on device", "/var/x"), "the disk is full (/var/x)"),
+        (TimeoutError(), "the operation timed out"),
+        (subprocess.TimeoutExpired(["nft"], 5), "the operation timed out"),
+        (socket.gaierror(socket.EAI_NONAME, "Name or service not known"), "the host name could not be resolved"),
+        (ssl.SSLError(errno.EPERM, "WRONG_VERSION_NUMBER"), "the TLS connection failed (wrong version number)"),
+        (http.client.RemoteDisconnected("Remote end closed connection"), "the connection was closed unexpectedly"),
+        (urllib.error.URLError(OSError(errno.EHOSTUNREACH, "No route to host")), "the host is unreachable"),
+        (KeyError("name"), "an internal error occurred (KeyError)"),
+        (RuntimeError(), "an internal error occurred (RuntimeError)"),
+        (ValueError(Sentence("the list is empty")), "the list is empty"),
+        (RequestRefused(Sentence("The list is empty.")), "The list is empty."),
+    ],
+)
 def test_common_causes_can_be_translated(error, words):
     assert cause_of(error) == words
     assert isinstance(cause_of(error), Sentence)

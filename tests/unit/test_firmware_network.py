@@ -33,19 +33,32 @@ def test_what_is_as_it_should_be_is_left_alone() -> None:
 def test_ports_are_read_without_loopback_macvlan_and_link_local() -> None:
     def port(name: str, kind: str, *addresses: tuple[str, int, str, int]) -> dict[str, object]:
         return {
-            "ifname": name, "link_type": "ether", "address": "02:00:00:00:00:01", "mtu": 1500,
-            "flags": ["UP", "LOWER_UP"], "linkinfo": {"info_kind": kind},
-            "addr_info": [{"local": local, "prefixlen": length, "scope": scope, "valid_life_time": life}
-                          for local, length, scope, life in addresses],
+            "ifname": name,
+            "link_type": "ether",
+            "address": "02:00:00:00:00:01",
+            "mtu": 1500,
+            "flags": ["UP", "LOWER_UP"],
+            "linkinfo": {"info_kind": kind},
+            "addr_info": [
+                {"local": local, "prefixlen": length, "scope": scope, "valid_life_time": life}
+                for local, length, scope, life in addresses
+            ],
         }
 
     forever = network.FOREVER
-    ports = network.ports_from_ip([
-        {"ifname": "lo", "link_type": "loopback"},
-        port("vip0", "macvlan", ("10.0.0.101", 32, "global", 2)),
-        port("lan0", "veth", ("10.0.0.1", 24, "global", forever), ("10.0.0.100", 32, "global", 2),
-             ("fe80::1", 64, "link", forever)),
-    ])
+    ports = network.ports_from_ip(
+        [
+            {"ifname": "lo", "link_type": "loopback"},
+            port("vip0", "macvlan", ("10.0.0.101", 32, "global", 2)),
+            port(
+                "lan0",
+                "veth",
+                ("10.0.0.1", 24, "global", forever),
+                ("10.0.0.100", 32, "global", 2),
+                ("fe80::1", 64, "link", forever),
+            ),
+        ]
+    )
     assert ports == [Port("lan0", "02:00:00:00:00:01", True, 1500, ("10.0.0.1/24",), ("10.0.0.100/32",))]
 
 

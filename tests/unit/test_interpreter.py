@@ -18,7 +18,10 @@ def test_a_firmwares_own_modules_are_not_taken_for_pythons(tmp_path: Path) -> No
     (firmware / "queue.py").write_text("raise ImportError('the queue at the reception')")
     start = "import os; from flask_hsmx_cluster.worker import command; c = command('flask_hsmx_cluster.agent')"
     done = subprocess.run(
-        [sys.executable, "-P", "-c", f"{start}; os.execv(c[0], c)"], cwd=firmware, capture_output=True, text=True,
+        [sys.executable, "-P", "-c", f"{start}; os.execv(c[0], c)"],
+        cwd=firmware,
+        capture_output=True,
+        text=True,
         env={**os.environ, "PYTHONPATH": str(installed)},
-    )  # fmt: skip
+    )
     assert "Start the agent with `flask cluster agent`" in done.stderr

@@ -83,8 +83,10 @@ def test_a_trouble_is_said_once_for_each_cause_and_when_it_is_over(caplog: pytes
     trouble.over()
     trouble.over()
     assert levels(caplog) == [
-        (30, "No answer within 0.5 s"), (30, "No route"), (30, "It works again, after it had failed 6 times in 0 s"),
-    ]  # fmt: skip
+        (30, "No answer within 0.5 s"),
+        (30, "No route"),
+        (30, "It works again, after it had failed 6 times in 0 s"),
+    ]
     trouble.failed("No route")
     assert levels(caplog)[3:] == [(30, "No route")], "it has begun again"
 
@@ -124,15 +126,18 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
     assert passed[2:] == ["try 3 failed (repeated 2 times since the last entry)"]
 
 
-@pytest.mark.parametrize(("kind", "severity", "text", "expected"), [
-    ("active", "info", "Became active in term 2@a: an operator requested a failover", logging.INFO),
-    ("active", "info", "Became active in term 2@a: gw-a had a fault (disk nearly full)", logging.WARNING),
-    ("active", "info", "Became active in term 2@a: gw-a is gone: no answer", logging.WARNING),
-    ("peer_lost", "warning", "gw-a is not heard any more", logging.INFO),
-    ("peer_stopped", "warning", "gw-a's agent was stopped", logging.INFO),
-    ("maintenance", "info", "Maintenance has begun", logging.INFO),
-    ("renew_failed", "critical", "The lease could not be renewed", logging.ERROR),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("kind", "severity", "text", "expected"),
+    [
+        ("active", "info", "Became active in term 2@a: an operator requested a failover", logging.INFO),
+        ("active", "info", "Became active in term 2@a: gw-a had a fault (disk nearly full)", logging.WARNING),
+        ("active", "info", "Became active in term 2@a: gw-a is gone: no answer", logging.WARNING),
+        ("peer_lost", "warning", "gw-a is not heard any more", logging.INFO),
+        ("peer_stopped", "warning", "gw-a's agent was stopped", logging.INFO),
+        ("maintenance", "info", "Maintenance has begun", logging.INFO),
+        ("renew_failed", "critical", "The lease could not be renewed", logging.ERROR),
+    ],
+)
 def test_a_warning_is_for_what_a_person_should_look_at(kind: str, severity: str, text: str, expected: int) -> None:
     assert event_log.event_level(kind, severity, text) == expected
 
@@ -157,8 +162,10 @@ def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytes
     alarms.look([alarm("critical", "It ends today.")], 40.0)
     alarms.look([], 50.0)
     assert levels(caplog) == [
-        (30, "It ends in 5 days. Renew it."), (40, "It ends today. Renew it."), (30, "Cleared: It ends today."),
-    ]  # fmt: skip
+        (30, "It ends in 5 days. Renew it."),
+        (40, "It ends today. Renew it."),
+        (30, "Cleared: It ends today."),
+    ]
 
 
 def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogCaptureFixture) -> None:
@@ -178,9 +185,14 @@ def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.L
     assert levels(caplog) == []
 
 
-@pytest.mark.parametrize(("cause", "consequence"), [
-    ("peer", "degraded"), ("carrier_eth0", "path_eth0"), ("carrier_eth0", "path_eth0 (Ethernet)"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("cause", "consequence"),
+    [
+        ("peer", "degraded"),
+        ("carrier_eth0", "path_eth0"),
+        ("carrier_eth0", "path_eth0 (Ethernet)"),
+    ],
+)
 def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture, cause: str, consequence: str) -> None:
     alarms, first, second = AlarmLog(), alarm("warning", "Cause.", cause), alarm("critical", "More.", consequence)
     for now in (5.0, 10.0, 15.0):

@@ -29,10 +29,22 @@ def test_a_cut_sentence_is_plain_text():
     assert type(TEXT[:5]) is str
 
 
-@pytest.mark.parametrize("entry", [
-    None, [], ["a b"], [1, {}], ["a %(x)s", {}], ["a %(x)s", {"x": "c"}], ["a %(x)s", {"x": ["b"]}],
-    ["%(x)999999999s", {"x": "b"}], ["a %", {}], ["a b", {"unused": ""}], ["%(x)s" * 10_000, {"x": "b" * 10_000}],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "entry",
+    [
+        None,
+        [],
+        ["a b"],
+        [1, {}],
+        ["a %(x)s", {}],
+        ["a %(x)s", {"x": "c"}],
+        ["a %(x)s", {"x": ["b"]}],
+        ["%(x)999999999s", {"x": "b"}],
+        ["a %", {}],
+        ["a b", {"unused": ""}],
+        ["%(x)s" * 10_000, {"x": "b" * 10_000}],
+    ],
+)
 def test_a_key_that_does_not_spell_its_text_is_ignored(entry):
     assert type(restored("a b", {"a b": entry})) is str
 

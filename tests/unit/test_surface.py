@@ -50,8 +50,9 @@ def is_kept(name: str, before: str, now: str | None) -> bool:
 def test_everything_released_is_there_as_it_was(release: Path, present: dict[str, str]) -> None:
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
-        for name, before in released(release).items() if not is_kept(name, before, present.get(name))
-    ]  # fmt: skip
+        for name, before in released(release).items()
+        if not is_kept(name, before, present.get(name))
+    ]
     assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
 
 
@@ -99,11 +100,17 @@ def note_values(value: object, seen: dict[str, list[object]]) -> None:
 @pytest.mark.parametrize(
     "name, before, now, kept",
     [
-        ("f() needs", "a, b", "a", True), ("f() needs", "a", "a, b", False), ("f() needs", "", "a", False),
-        ("f(a)", "0", "0 = None", True), ("f(a)", "0 = 1", "0 = 2", False), ("f(a)", "0", "1", False),
-        ("flask cluster x --y", "text required", "text", True), ("flask cluster x --y", "text", "text required", False),
-        ("settings digest", "ab", "ac", False), ("route /role", "role", None, False),
+        ("f() needs", "a, b", "a", True),
+        ("f() needs", "a", "a, b", False),
+        ("f() needs", "", "a", False),
+        ("f(a)", "0", "0 = None", True),
+        ("f(a)", "0 = 1", "0 = 2", False),
+        ("f(a)", "0", "1", False),
+        ("flask cluster x --y", "text required", "text", True),
+        ("flask cluster x --y", "text", "text required", False),
+        ("settings digest", "ab", "ac", False),
+        ("route /role", "role", None, False),
     ],
-)  # fmt: skip
+)
 def test_less_may_be_asked_of_callers_and_nothing_else(name: str, before: str, now: str | None, kept: bool) -> None:
     assert is_kept(name, before, now) is kept

@@ -14,8 +14,17 @@ from ..translations import MARKERS, PACKAGE, TRANSLATED, calls, literals, texts
 
 UPDATE = "Run `python -m tests.translations`, and translate the empty entries."
 #: The positions of the texts among the arguments.
-SHOWN = {"Alarm": (2, 3), "Finding": (1, 2), "record": (2,), "note": (2,), "RequestRefused": (0, 1),
-         "PeerUnavailable": (0, 1), "NetworkError": (0, 1), "ToolFailed": (0, 1), "show_message": (0,)}  # fmt: skip
+SHOWN = {
+    "Alarm": (2, 3),
+    "Finding": (1, 2),
+    "record": (2,),
+    "note": (2,),
+    "RequestRefused": (0, 1),
+    "PeerUnavailable": (0, 1),
+    "NetworkError": (0, 1),
+    "ToolFailed": (0, 1),
+    "show_message": (0,),
+}
 #: These serve the command line or REST alone.
 ENGLISH = re.compile(r"(^|/)cli\b|^installation/|^replication/commands|^settings/rest_input|^web/(api|access)")
 
@@ -74,9 +83,13 @@ def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
 
 @pytest.mark.parametrize(
     ("language", "number", "date"),
-    [("en", "1,234.5", "5 Mar 2030"), ("de", "1.234,5", "5. März 2030"), ("fr", "1\u202f234,5", "5 mars 2030"),
-     ("nl", "1.234,5", "5 mrt")],
-)  # fmt: skip
+    [
+        ("en", "1,234.5", "5 Mar 2030"),
+        ("de", "1.234,5", "5. März 2030"),
+        ("fr", "1\u202f234,5", "5 mars 2030"),
+        ("nl", "1.234,5", "5 mrt"),
+    ],
+)
 def test_numbers_and_dates_are_written_as_the_reader_writes_them(language, number, date):
     written = Translator(language).format_time(datetime(2030, 3, 5, 23, 4, tzinfo=UTC))
     assert Translator(language).number(1234.5, 1) == number

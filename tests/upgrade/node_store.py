@@ -56,11 +56,20 @@ def fill(store: NodeStore) -> None:
 def contents(store: NodeStore) -> dict[str, Any]:
     """Return all that a gateway reads of its store."""
     return {
-        "node id": store.node_id, "keys": store.keys(), "retired keys": store.retired_keys(), "heads": store.heads(),
-        "peer": store.peer(), "macs": store.peer_macs(), "pairing": store.pairing(), "term": store.reserved_term(),
-        "standing": store.standing(), "maintenance": store.maintenance_until(), "guide": store.guide(),
-        "events": store.events(), "same machine": store.identify(MACHINE, MACS),
-    }  # fmt: skip
+        "node id": store.node_id,
+        "keys": store.keys(),
+        "retired keys": store.retired_keys(),
+        "heads": store.heads(),
+        "peer": store.peer(),
+        "macs": store.peer_macs(),
+        "pairing": store.pairing(),
+        "term": store.reserved_term(),
+        "standing": store.standing(),
+        "maintenance": store.maintenance_until(),
+        "guide": store.guide(),
+        "events": store.events(),
+        "same machine": store.identify(MACHINE, MACS),
+    }
 
 
 def main() -> None:

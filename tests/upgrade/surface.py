@@ -60,9 +60,17 @@ from tests.web.fake_agent import FakeAgent, data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 MODULES = (
-    "errors", "signals", "models", "config", "control", "extension", "hooks", "replication.rules", "firewall.rules",
+    "errors",
+    "signals",
+    "models",
+    "config",
+    "control",
+    "extension",
+    "hooks",
+    "replication.rules",
+    "firewall.rules",
     "firewall.check",
-)  # fmt: skip
+)
 #: Signs what the examples hold.
 KEY = Key(7, bytes(range(32)))
 OWN, PEER = "0a" * 16, "0b" * 16
@@ -74,9 +82,20 @@ def surface() -> dict[str, str]:
     """Return every fact by its name, such as ``option failover --json``."""
     found: dict[str, str] = {}
     for part in (
-        _names, _programs, _commands, _configuration, _web, _rest, _templates, _metrics, _webhook, _control, _stored,
-        _settings, _messages,
-    ):  # fmt: skip
+        _names,
+        _programs,
+        _commands,
+        _configuration,
+        _web,
+        _rest,
+        _templates,
+        _metrics,
+        _webhook,
+        _control,
+        _stored,
+        _settings,
+        _messages,
+    ):
         for name, value in part():
             assert name not in found, name
             plain = isinstance(value, str) and value.isprintable()
@@ -183,8 +202,9 @@ def _flat(name: str, value: Any) -> Lines:
 
 def _app() -> Flask:
     app = Flask("firmware")
-    app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03",
-                      HSMX_CLUSTER_STATE_DIR=tempfile.gettempdir())  # fmt: skip
+    app.config.update(
+        SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03", HSMX_CLUSTER_STATE_DIR=tempfile.gettempdir()
+    )
     HSMXCluster(app, allow_unprotected=True)
     return app
 
@@ -251,8 +271,9 @@ def _metrics() -> Lines:
     agent.form()
     agent.data = data_status()
     agent.alarms = [{"key": "odd", "severity": "critical", "text": "", "remedy": "", "since_s": 1.0}]
-    agent.notify = [{"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0,
-                     "speaks": True}]  # fmt: skip
+    agent.notify = [
+        {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
+    ]
     agent.arbiter = {"answers": True, "word": "granted", "required": False}
     with mock.patch("flask_hsmx_cluster.control.ControlClient.call", lambda _self, _verb: agent.verb_status()):
         answer = _app().test_client().get("/network/cluster/metrics")
@@ -310,8 +331,13 @@ def _settings() -> Lines:
 def examples() -> dict[str, Settings]:
     """Return settings in the oldest form, and with everything that there is."""
     nodes = (Node(OWN, "gateway-a"), Node(PEER, "gateway-b"))
-    sync = Link("sync", {OWN: LinkEnd("sync0", ip_interface("192.168.254.1/30")),
-                         PEER: LinkEnd("sync0", ip_interface("192.168.254.2/30"))})  # fmt: skip
+    sync = Link(
+        "sync",
+        {
+            OWN: LinkEnd("sync0", ip_interface("192.168.254.1/30")),
+            PEER: LinkEnd("sync0", ip_interface("192.168.254.2/30")),
+        },
+    )
     plain = Settings("c1" * 16, nodes, (VirtualIP(ip_interface("10.0.0.5/24"), "lan0"),), (sync,))
     networks = replace(
         plain,
@@ -319,22 +345,44 @@ def examples() -> dict[str, Settings]:
         advanced=Advanced(200, 6, 3, 4, 50, None, (ip_address("10.0.0.254"), ip_address("2001:db8::1"))),
         networks=(Network(ip_interface("10.9.0.1/24"), "lan0.9", "Café"),),
         aliases=(Alias(ip_interface("10.0.0.77/32"), "lan0", "printer"),),
-        routes=(Route(ip_network("10.99.0.0/16"), ip_address("10.9.0.7"), "lan0.9"),
-                Route(ip_network("10.98.0.0/16"), ip_address("10.9.0.7"))),
-    )  # fmt: skip
+        routes=(
+            Route(ip_network("10.99.0.0/16"), ip_address("10.9.0.7"), "lan0.9"),
+            Route(ip_network("10.98.0.0/16"), ip_address("10.9.0.7")),
+        ),
+    )
     whole = replace(
         networks,
         links=(*networks.links, replace(sync, kind="backup"), replace(sync, kind="service")),
         advanced=replace(networks.advanced, preferred=OWN, preferred_delay_min=5),
-        networks=(*networks.networks,
-                  Network(ip_interface("2001:db8:9::1/64"), "lan0.9", "", "slaac", ip_address("2001:db8:9::1"))),
-        pppoe=(Connection("isp", "wan0", "user", "secret", "svc", "ac", 1480, False, False),
-               Connection("isp 2", "wan1", "user", "secret")),
+        networks=(
+            *networks.networks,
+            Network(ip_interface("2001:db8:9::1/64"), "lan0.9", "", "slaac", ip_address("2001:db8:9::1")),
+        ),
+        pppoe=(
+            Connection("isp", "wan0", "user", "secret", "svc", "ac", 1480, False, False),
+            Connection("isp 2", "wan1", "user", "secret"),
+        ),
         interfaces=(_interface(), replace(_interface(), port="lan0.9", apart=True)),
-        notify=(Target("noc", "mail", "mail.example", "user", "secret", "tls", "a@example", ("b@example",), "f" * 64,
-                       "critical", 5, 0, False), Target("log", "syslog", "udp://10.0.0.9"),
-                Target("desk", "webhook", "https://desk.example/hook?hotel=1", password="Schlüssel")),
-    )  # fmt: skip
+        notify=(
+            Target(
+                "noc",
+                "mail",
+                "mail.example",
+                "user",
+                "secret",
+                "tls",
+                "a@example",
+                ("b@example",),
+                "f" * 64,
+                "critical",
+                5,
+                0,
+                False,
+            ),
+            Target("log", "syslog", "udp://10.0.0.9"),
+            Target("desk", "webhook", "https://desk.example/hook?hotel=1", password="Schlüssel"),
+        ),
+    )
     return {"plain": plain, "with networks": networks, "with everything": whole}
 
 
@@ -345,15 +393,27 @@ def _interface() -> NetworkInterface:
 def _messages() -> Lines:
     """Heartbeat, sealed message and pairing, with what is random in them fixed."""
     beat = Heartbeat(
-        kind=MessageType.BEAT, role=Role.ACTIVE, motive=HandoverReason.REQUEST, term=Term(9, OWN), listening=True,
+        kind=MessageType.BEAT,
+        role=Role.ACTIVE,
+        motive=HandoverReason.REQUEST,
+        term=Term(9, OWN),
+        listening=True,
         maintenance=True,
-        served=True, spread=True, synchronous=True, lease_left_ms=1900, position=2**40, revision=3,
-        arbiter=ArbiterUse.REQUIRED, causes=frozenset({Cause(CauseKind.DISK, 1)}),
+        served=True,
+        spread=True,
+        synchronous=True,
+        lease_left_ms=1900,
+        position=2**40,
+        revision=3,
+        arbiter=ArbiterUse.REQUIRED,
+        causes=frozenset({Cause(CauseKind.DISK, 1)}),
         ports=(PortReport(b"\x02\0\0\0\0\1", True, True, True, True, True, True),),
-    )  # fmt: skip
+    )
     challenges = mock.Mock(draw=lambda: b"12345678")
-    ends = [datagram.Codec(b"cluster1", own, other, {7: KEY.secret}, 7, own[:8], challenges)
-            for own, other in ((b"A" * 16, b"B" * 16), (b"B" * 16, b"A" * 16))]  # fmt: skip
+    ends = [
+        datagram.Codec(b"cluster1", own, other, {7: KEY.secret}, 7, own[:8], challenges)
+        for own, other in ((b"A" * 16, b"B" * 16), (b"B" * 16, b"A" * 16))
+    ]
     for number, sample in enumerate((*ends, *ends)):
         data = sample.encode(beat, 1, 100.0 + number / 1000)
         ends[1 - number % 2].decode(data, 1, 100.0 + number / 1000)
@@ -369,8 +429,10 @@ def _messages() -> Lines:
     secrets = iter((b"j" * 32, b"o" * 32))
     made = pairing.X25519PrivateKey.from_private_bytes
     with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: made(next(secrets)))):
-        joiner, offerer = (pairing.Joiner(OWN, pairing.code_hash(code)),
-                           pairing.Offerer(PEER, pairing.code_hash(code), 100.0))  # fmt: skip
+        joiner, offerer = (
+            pairing.Joiner(OWN, pairing.code_hash(code)),
+            pairing.Offerer(PEER, pairing.code_hash(code), 100.0),
+        )
     hello = joiner.hello()
     found = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
     joiner.on_offer(found)

@@ -17,21 +17,26 @@ REPOSITORY = Path(__file__).parents[2]
 TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 #: Each dependency is used by one of these, psycopg with two real servers.
 SELECTED = (
-    "tests/unit/linux/test_memory_file.py", "tests/unit/agent/test_scheduler.py",
+    "tests/unit/linux/test_memory_file.py",
+    "tests/unit/agent/test_scheduler.py",
     "tests/unit/linux/test_address_lease.py",
     "tests/unit/agent/test_node_store.py::test_old_revisions_are_forgotten",
     "tests/unit/agent/test_node_store.py::test_threads_share_it",
-    "tests/unit/peer/test_pairing.py", "tests/unit/linux/test_packet_socket.py", "tests/web/test_hosts.py",
-    "tests/web/test_cli.py::test_create", "tests/web/test_cli.py::test_status",
+    "tests/unit/peer/test_pairing.py",
+    "tests/unit/linux/test_packet_socket.py",
+    "tests/web/test_hosts.py",
+    "tests/web/test_cli.py::test_create",
+    "tests/web/test_cli.py::test_status",
     "tests/web/test_settings_page.py::test_save",
     "tests/unit/test_translations.py::test_numbers_and_dates_are_written_as_the_reader_writes_them",
     "tests/replication/test_pgoutput.py::test_what_a_real_server_sends",
     "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
     "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
-)  # fmt: skip
+)
 #: Preparing, promoting, copying, joining again, comparing, and the host's schemas.
-ONE_OF_A_KIND = [f"tests/replication/test_{name}.py"
-                 for name in ("generated_schemas", "host_schemas", "promotion", "prepare")]
+ONE_OF_A_KIND = [
+    f"tests/replication/test_{name}.py" for name in ("generated_schemas", "host_schemas", "promotion", "prepare")
+]
 IMPORT_ALL = """
 import importlib, pkgutil, flask_hsmx_cluster as package
 for module in pkgutil.walk_packages(package.__path__, "flask_hsmx_cluster."):
@@ -44,9 +49,13 @@ def run(*command: str | Path, **variables: str) -> None:
     """Run a program, which must succeed."""
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("PYTEST_", "PSYCOPG_"))}
     done = subprocess.run(
-        command, cwd=REPOSITORY, env={**environment, "PYTHONPATH": str(REPOSITORY), **variables},
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-    )  # fmt: skip
+        command,
+        cwd=REPOSITORY,
+        env={**environment, "PYTHONPATH": str(REPOSITORY), **variables},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     assert done.returncode == 0, done.stdout[-10_000:]
 
 
@@ -65,12 +74,15 @@ def from_conda_forge(package: str, directory: Path) -> Path:
     return directory / "bin"
 
 
-@pytest.mark.parametrize(("resolution", "version"), [
-    ("lowest-direct", "3.11"),
-    ("highest", "3.14"),
-    pytest.param("highest", "3.11", marks=pytest.mark.thorough),
-    pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("resolution", "version"),
+    [
+        ("lowest-direct", "3.11"),
+        ("highest", "3.14"),
+        pytest.param("highest", "3.11", marks=pytest.mark.thorough),
+        pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
+    ],
+)
 def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
     environment = tmp_path / "environment"
 
@@ -84,15 +96,34 @@ def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
     run(environment / "bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not thorough", *SELECTED)
 
 
-@pytest.mark.parametrize(("version", "psycopg", "files"), [
-    pytest.param("18", "python", ONE_OF_A_KIND, id="18-one-of-a-kind"),
-    *(pytest.param(*each, ["tests/replication"], marks=pytest.mark.thorough, id="-".join(each))
-      for each in (("15", "python"), ("16", "binary"), ("17", "python"), ("18", "binary"))),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("version", "psycopg", "files"),
+    [
+        pytest.param("18", "python", ONE_OF_A_KIND, id="18-one-of-a-kind"),
+        *(
+            pytest.param(*each, ["tests/replication"], marks=pytest.mark.thorough, id="-".join(each))
+            for each in (("15", "python"), ("16", "binary"), ("17", "python"), ("18", "binary"))
+        ),
+    ],
+)
 def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
     """The stage ``replication`` itself has Debian's PostgreSQL and the compiled psycopg."""
     with tempfile.TemporaryDirectory(prefix="pg-hsmx-") as directory:
         Path(directory).chmod(0o755)  # servers run as another user
         programs = from_conda_forge(f"postgresql={version}", Path(directory, "server"))
-        run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-n", "4", "-m", "not thorough",
-            *files, HSMX_LAB_POSTGRES=str(programs), PSYCOPG_IMPL=psycopg, HSMX_SCHEMAS="100:106")
+        run(
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-p",
+            "no:cacheprovider",
+            "-n",
+            "4",
+            "-m",
+            "not thorough",
+            *files,
+            HSMX_LAB_POSTGRES=str(programs),
+            PSYCOPG_IMPL=psycopg,
+            HSMX_SCHEMAS="100:106",
+        )

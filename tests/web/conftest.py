@@ -55,8 +55,11 @@ def make_app(tmp_path: Path, compiled: FileSystemBytecodeCache) -> Callable[...,
         # Some hosts are that strict, and so every test of a page shows that it works with them.
         app.jinja_options = {"bytecode_cache": compiled, "undefined": StrictUndefined}
         app.config.update(
-            SECRET_KEY="not a secret", TESTING=True, HSMX_CLUSTER_STATE_DIR=str(tmp_path),
-            HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03", HSMX_CLUSTER_NETWORK_SETTINGS_URL="/network/settings",
+            SECRET_KEY="not a secret",
+            TESTING=True,
+            HSMX_CLUSTER_STATE_DIR=str(tmp_path),
+            HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03",
+            HSMX_CLUSTER_NETWORK_SETTINGS_URL="/network/settings",
         )
         app.config.update({key: options.pop(key) for key in list(options) if key.isupper()})
         options.setdefault("permission", lambda action: True)

@@ -31,25 +31,44 @@ OWN_ID, PEER_ID = "a" * 32, "b" * 32
 CODE = "7KQM-2XWP-9RTC-4HVN"
 Json = dict[str, Any]
 FAILOVER: Json = {
-    "id": "aaaaaaaa-120", "at": "2030-05-06T03:12:00+00:00", "failover": True, "takeovers": 1, "severity": "warning",
-    "kind": "active", "node": "gateway-a", "text": "Became active in term 3: the cable was pulled",
+    "id": "aaaaaaaa-120",
+    "at": "2030-05-06T03:12:00+00:00",
+    "failover": True,
+    "takeovers": 1,
+    "severity": "warning",
+    "kind": "active",
+    "node": "gateway-a",
+    "text": "Became active in term 3: the cable was pulled",
     "outage": {"ms": 62, "until": "announcement", "node": "gateway-a"},
 }
 
 
 def port(name: str, *addresses: str, carrier: bool = True) -> Json:
-    return {"name": name, "mac": "02:00:00:00:00:01", "carrier": carrier, "addresses": list(addresses),
-            "kind": "ethernet", "mtu": 1500}
+    return {
+        "name": name,
+        "mac": "02:00:00:00:00:01",
+        "carrier": carrier,
+        "addresses": list(addresses),
+        "kind": "ethernet",
+        "mtu": 1500,
+    }
 
 
 class FakeAgent(RehearsalVerbs):
     """The verbs, over an in-memory cluster. Tests set its attributes to make it say something else."""
 
     def __init__(self) -> None:
-        self.ports = [port("lan0", "10.0.0.1/24"), port("sync0", "192.168.254.1/30"), port("back0", "172.31.0.1/30"),
-                      port("spare0", carrier=False)]
-        self.peer_ports = [port("lan0", "10.0.0.2/24"), port("sync0", "192.168.254.2/30"),
-                           port("backup1", "172.31.0.2/30")]
+        self.ports = [
+            port("lan0", "10.0.0.1/24"),
+            port("sync0", "192.168.254.1/30"),
+            port("back0", "172.31.0.1/30"),
+            port("spare0", carrier=False),
+        ]
+        self.peer_ports = [
+            port("lan0", "10.0.0.2/24"),
+            port("sync0", "192.168.254.2/30"),
+            port("backup1", "172.31.0.2/30"),
+        ]
         self.settings: Json | None = None
         self.revision = 0
         self.conflict: Json | None = None
@@ -105,22 +124,48 @@ class FakeAgent(RehearsalVerbs):
         formed, held = self.settings is not None, self.role == "active"
         vips = self.settings["virtual_ips"] if self.settings else []
         status = {
-            "node": {"id": OWN_ID, "name": "gateway-a", "role": self.role, "since_s": self.since_s,
-                     "why": self.why if held else "", "term": 3,
-                     "phase": self.phase, "phase_text": "This gateway holds the virtual IPs and serves guests.",
-                     "maintenance_left_s": self.maintenance_s, "health": self.health,
-                     "firmware": "5.2.03", "version": "0.1.0", "protocol": 1},
+            "node": {
+                "id": OWN_ID,
+                "name": "gateway-a",
+                "role": self.role,
+                "since_s": self.since_s,
+                "why": self.why if held else "",
+                "term": 3,
+                "phase": self.phase,
+                "phase_text": "This gateway holds the virtual IPs and serves guests.",
+                "maintenance_left_s": self.maintenance_s,
+                "health": self.health,
+                "firmware": "5.2.03",
+                "version": "0.1.0",
+                "protocol": 1,
+            },
             "peer": self.peer,
-            "cluster": {"id": "c" * 32, "revision": self.revision, "pending": not self.delivered,
-                        "conflict": self.conflict is not None} if formed else None,
+            "cluster": {
+                "id": "c" * 32,
+                "revision": self.revision,
+                "pending": not self.delivered,
+                "conflict": self.conflict is not None,
+            }
+            if formed
+            else None,
             "paths": [self._path(link) for link in self.settings["links"]] if self.settings and self.peer else [],
-            "virtual_ips": [{"address": vip["address"], "port": vip["port"], "held": held,
-                             "reading": "held" if held else "answered",
-                             "text": "held by this gateway" if held else "answers from gateway-b"} for vip in vips],
+            "virtual_ips": [
+                {
+                    "address": vip["address"],
+                    "port": vip["port"],
+                    "held": held,
+                    "reading": "held" if held else "answered",
+                    "text": "held by this gateway" if held else "answers from gateway-b",
+                }
+                for vip in vips
+            ],
             "router_advertisements": self._advertised(held),
             "alarms": self.alarms,
-            "readiness": self.readiness or {"ready": self.peer is not None and not self.alarms,
-                                            "reasons": [] if self.peer else ["No other gateway has joined."]},
+            "readiness": self.readiness
+            or {
+                "ready": self.peer is not None and not self.alarms,
+                "reasons": [] if self.peer else ["No other gateway has joined."],
+            },
             "data": self.data and {**self.data, "quarantine": self._waiting()},
             "services": self.services,
             "pppoe": self.pppoe,
@@ -142,35 +187,74 @@ class FakeAgent(RehearsalVerbs):
         return [{"node": node, "name": name, "waiting": len(self._kept(node, "kept"))} for node, name in known.items()]
 
     def _kept(self, node: str, state: str = "", table: str = "") -> list[Json]:
-        return [row for row in self.quarantine[node]
-                if state in ("", row["state"]) and table in ("", f"{row['schema_name']}.{row['table_name']}")]
+        return [
+            row
+            for row in self.quarantine[node]
+            if state in ("", row["state"]) and table in ("", f"{row['schema_name']}.{row['table_name']}")
+        ]
 
     def _advertised(self, held: bool) -> list[Json]:
         return [
-            {"port": network["port"], "address": "fe80::5", "networks": [], "since_s": 7200.0 if held else None,
-             "last_s": 64.0 if held else None, "problem": "", "other_routers": []}
-            for network in (self.settings or {}).get("networks", []) if network.get("advertise")
+            {
+                "port": network["port"],
+                "address": "fe80::5",
+                "networks": [],
+                "since_s": 7200.0 if held else None,
+                "last_s": 64.0 if held else None,
+                "problem": "",
+                "other_routers": [],
+            }
+            for network in (self.settings or {}).get("networks", [])
+            if network.get("advertise")
         ]
 
     def _path(self, link: Json) -> Json:
         down = link["kind"] in self.paths_down
         mine, other = link["ends"].get(OWN_ID), link["ends"].get(PEER_ID)
-        return {"name": link["kind"], "kind": link["kind"], "local": mine["address"], "remote": other["address"],
-                "port": mine["port"], "state": "down" if down else "up", "heard_ms": 45210.0 if down else 62.0,
-                "rtt_ms": None if down else 0.31, "loss_percent": 100.0 if down else 0.0,
-                "why": "no carrier on sync0" if down else ""}
+        return {
+            "name": link["kind"],
+            "kind": link["kind"],
+            "local": mine["address"],
+            "remote": other["address"],
+            "port": mine["port"],
+            "state": "down" if down else "up",
+            "heard_ms": 45210.0 if down else 62.0,
+            "rtt_ms": None if down else 0.31,
+            "loss_percent": 100.0 if down else 0.0,
+            "why": "no carrier on sync0" if down else "",
+        }
 
     def verb_settings(self) -> Json:
-        return {"formed": self.settings is not None, "node_id": OWN_ID, "settings": self.settings,
-                "revision": self.revision, "author": "gateway-a" if self.revision else "",
-                "changed_at": "2030-05-06T07:08:09+00:00" if self.revision else "", "pending": False,
-                "conflict": self.conflict}
+        return {
+            "formed": self.settings is not None,
+            "node_id": OWN_ID,
+            "settings": self.settings,
+            "revision": self.revision,
+            "author": "gateway-a" if self.revision else "",
+            "changed_at": "2030-05-06T07:08:09+00:00" if self.revision else "",
+            "pending": False,
+            "conflict": self.conflict,
+        }
 
     def verb_revisions(self, limit: int = 20, before: int | None = None) -> Json:
-        return {"more": False, "revisions": [{
-            "revision": self.revision, "author": "gateway-a", "user": "admin", "automatic": False, "in_force": True,
-            "changed_at": "2030-05-06T07:08:09+00:00", "same_as_in_force": True, "obstacle": "", "compared_with": None,
-            "differences": [], "more_differences": 0}]}
+        return {
+            "more": False,
+            "revisions": [
+                {
+                    "revision": self.revision,
+                    "author": "gateway-a",
+                    "user": "admin",
+                    "automatic": False,
+                    "in_force": True,
+                    "changed_at": "2030-05-06T07:08:09+00:00",
+                    "same_as_in_force": True,
+                    "obstacle": "",
+                    "compared_with": None,
+                    "differences": [],
+                    "more_differences": 0,
+                }
+            ],
+        }
 
     def verb_trial(self) -> Json:
         return {"unconfirmed": None, "reverted": None}
@@ -184,40 +268,88 @@ class FakeAgent(RehearsalVerbs):
     def verb_events(self, limit: int = 100, before: int | None = None) -> Json:
         newest = 120 if before is None else before - 1
         kinds = ("active", "alarm_path_sync", "of_a_later_version")
-        return {"events": [
-            {"id": number, "at": f"2030-05-06T07:08:{number % 60:02}+00:00", "kind": kinds[number % 3],
-             "severity": ("info", "warning", "critical")[number % 3], "text": f"Event {number}",
-             "evidence": ["5 of 5 probes unanswered on sync", "10.0.0.100 silent on lan0 for 52 ms"],
-             "node": "gateway-a", "user": ""}
-            for number in range(newest, max(0, newest - limit), -1)]}
+        return {
+            "events": [
+                {
+                    "id": number,
+                    "at": f"2030-05-06T07:08:{number % 60:02}+00:00",
+                    "kind": kinds[number % 3],
+                    "severity": ("info", "warning", "critical")[number % 3],
+                    "text": f"Event {number}",
+                    "evidence": ["5 of 5 probes unanswered on sync", "10.0.0.100 silent on lan0 for 52 ms"],
+                    "node": "gateway-a",
+                    "user": "",
+                }
+                for number in range(newest, max(0, newest - limit), -1)
+            ]
+        }
 
     def verb_history(self, span: str = "day", limit: int = 50, before: int | None = None) -> Json:
         since, moved, until = "2030-05-05T08:00:00+00:00", FAILOVER["at"], "2030-05-06T08:00:00+00:00"
-        lanes = [{"node_id": node, "name": name, "periods": [{"since": since, "until": moved, "state": first},
-                                                             {"since": moved, "until": until, "state": then}]}
-                 for node, name, first, then in ((OWN_ID, "gateway-a", "passive", "active"),
-                                                 (PEER_ID, "gateway-b", "active", "passive"))]
-        return {"span": span, "since": since, "until": until, "lanes": lanes, "marks": [{**FAILOVER, "more": 0}],
-                "last_failover": FAILOVER, "incidents": [FAILOVER][:limit], "total": 1, "before": None, "problem": ""}
+        lanes = [
+            {
+                "node_id": node,
+                "name": name,
+                "periods": [
+                    {"since": since, "until": moved, "state": first},
+                    {"since": moved, "until": until, "state": then},
+                ],
+            }
+            for node, name, first, then in (
+                (OWN_ID, "gateway-a", "passive", "active"),
+                (PEER_ID, "gateway-b", "active", "passive"),
+            )
+        ]
+        return {
+            "span": span,
+            "since": since,
+            "until": until,
+            "lanes": lanes,
+            "marks": [{**FAILOVER, "more": 0}],
+            "last_failover": FAILOVER,
+            "incidents": [FAILOVER][:limit],
+            "total": 1,
+            "before": None,
+            "problem": "",
+        }
 
     def verb_incident(self, id: str = "") -> Json:
-        events = [{"user": "", **event, "node_id": OWN_ID, "offset_ms": 0, "lead": False}
-                  for event in self.verb_events(3)["events"]]
-        return {**FAILOVER, "events": events, "omitted": 0, "gateways": ["gateway-a", "gateway-b"],
-                "clock": "gateway-a", "previous": None, "next": None, "problem": ""}
+        events = [
+            {"user": "", **event, "node_id": OWN_ID, "offset_ms": 0, "lead": False}
+            for event in self.verb_events(3)["events"]
+        ]
+        return {
+            **FAILOVER,
+            "events": events,
+            "omitted": 0,
+            "gateways": ["gateway-a", "gateway-b"],
+            "clock": "gateway-a",
+            "previous": None,
+            "next": None,
+            "problem": "",
+        }
 
     def verb_graphs(self, span: str = "day") -> Json:
         rtt = [{"at": "2030-05-06T07:00:00+00:00", "mean": 0.3, "max": 0.5}]
-        return {"span": span, "since": "2030-05-05T08:00:00+00:00", "until": "2030-05-06T08:00:00+00:00",
-                "step_s": 300, "series": {"rtt_ms": rtt, "loss_percent": [], "lag_bytes": [], "kept_bytes": []}}
+        return {
+            "span": span,
+            "since": "2030-05-05T08:00:00+00:00",
+            "until": "2030-05-06T08:00:00+00:00",
+            "step_s": 300,
+            "series": {"rtt_ms": rtt, "loss_percent": [], "lag_bytes": [], "kept_bytes": []},
+        }
 
     def verb_support_part(self, part: str, peer: bool, after: int = 0) -> Json:
         return {"content": [] if part == "events" else {}}
 
     def verb_preflight(self, settings: Json | None = None) -> Json:
-        return {"findings": [finding.as_dict() for finding in self.findings],
-                "checked": [{"key": "clock", "text": "Both clocks agree.", "ok": True},
-                            {"key": "virtual_ip_in_use", "text": "The virtual IP is free.", "ok": not self.findings}]}
+        return {
+            "findings": [finding.as_dict() for finding in self.findings],
+            "checked": [
+                {"key": "clock", "text": "Both clocks agree.", "ok": True},
+                {"key": "virtual_ip_in_use", "text": "The virtual IP is free.", "ok": not self.findings},
+            ],
+        }
 
     def verb_firewall(self, peers: list[str]) -> Json:
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
@@ -270,8 +402,11 @@ class FakeAgent(RehearsalVerbs):
         self.form()
         self.role = "passive"
         self.peer = {**peer_status(), "role": "active"}
-        return {"settings": self.settings, "peer": "gateway-b",
-                "findings": [finding.as_dict() for finding in self.findings]}
+        return {
+            "settings": self.settings,
+            "peer": "gateway-b",
+            "findings": [finding.as_dict() for finding in self.findings],
+        }
 
     def verb_take_over(self, by: str) -> Json:
         if self.phase != "holding":
@@ -288,18 +423,33 @@ class FakeAgent(RehearsalVerbs):
         self.form(paired=False)
         return {"code": CODE, "expires_in_s": 600, "replaced": "gateway-b"}
 
-    def verb_quarantine(self, after: int = 0, limit: int = 50, node: str = "", table: str = "", state: str = "kept",
-                        batch: str = "", whole: bool = False) -> Json:
+    def verb_quarantine(
+        self,
+        after: int = 0,
+        limit: int = 50,
+        node: str = "",
+        table: str = "",
+        state: str = "kept",
+        batch: str = "",
+        whole: bool = False,
+    ) -> Json:
         found = [row for row in self._kept(self._gateway(node), state, table) if batch in ("", row["batch"])]
         rows = [row for row in found if row["id"] > after][:limit]
         more = rows and rows[-1] is not found[-1]
         tables = sorted({f"{row['schema_name']}.{row['table_name']}" for row in self._kept(node or OWN_ID, state)})
-        return {"rows": rows, "total": len(found), "after": rows[-1]["id"] if more else None,
-                "waiting": len(self._kept(node or OWN_ID, "kept")), "node": node or OWN_ID,
-                "tables": [{"table": name, "rows": len(self._kept(node or OWN_ID, state, name))} for name in tables],
-                "batches": [{"batch": batch, "kept_at": "2030-05-06T11:09:00+00:00", "rows": 1}
-                            for batch in sorted({row["batch"] for row in self._kept(node or OWN_ID, state)})],
-                "newest": max((row["id"] for row in self.quarantine[node or OWN_ID]), default=0)}
+        return {
+            "rows": rows,
+            "total": len(found),
+            "after": rows[-1]["id"] if more else None,
+            "waiting": len(self._kept(node or OWN_ID, "kept")),
+            "node": node or OWN_ID,
+            "tables": [{"table": name, "rows": len(self._kept(node or OWN_ID, state, name))} for name in tables],
+            "batches": [
+                {"batch": batch, "kept_at": "2030-05-06T11:09:00+00:00", "rows": 1}
+                for batch in sorted({row["batch"] for row in self._kept(node or OWN_ID, state)})
+            ],
+            "newest": max((row["id"] for row in self.quarantine[node or OWN_ID]), default=0),
+        }
 
     def verb_quarantine_row(self, row_id: int, node: str = "") -> Json:
         for row in self.quarantine[self._gateway(node)]:
@@ -330,18 +480,35 @@ class FakeAgent(RehearsalVerbs):
         row["state"] = "reapplied"
         return {"made": True}
 
-    def verb_sweep(self, action: str, ids: list[int] | None = None, upto: int = 0, node: str = "", table: str = "",
-                   batch: str = "") -> Json:
-        before, after = {"reapply": ("kept", "reapplied"), "discard": ("kept", "discarded"),
-                         "restore": ("discarded", "kept")}[action]
-        chosen = [row for row in self._kept(self._gateway(node), before, table) if batch in ("", row["batch"])
-                  and (row["id"] in ids if ids else row["id"] <= upto)]
+    def verb_sweep(
+        self, action: str, ids: list[int] | None = None, upto: int = 0, node: str = "", table: str = "", batch: str = ""
+    ) -> Json:
+        before, after = {
+            "reapply": ("kept", "reapplied"),
+            "discard": ("kept", "discarded"),
+            "restore": ("discarded", "kept"),
+        }[action]
+        chosen = [
+            row
+            for row in self._kept(self._gateway(node), before, table)
+            if batch in ("", row["batch"]) and (row["id"] in ids if ids else row["id"] <= upto)
+        ]
         unfit = [row for row in chosen if action == "reapply" and row["id"] in self.conflict_of]
-        self.swept = {**NOT_SWEPT, "action": action, "table": table, "batch": batch, "chosen": len(ids or ()),
-                      "ended_at": "2030-05-06T07:08:21+00:00", "total": len(chosen),
-                      "done": len(chosen) - len(unfit), "unfit": len(unfit), **self.sweeping,
-                      "reasons": [{"kind": "changed", "rows": len(unfit), "example": unfit[0]["text"],
-                                   "id": unfit[0]["id"]}] if unfit else []}
+        self.swept = {
+            **NOT_SWEPT,
+            "action": action,
+            "table": table,
+            "batch": batch,
+            "chosen": len(ids or ()),
+            "ended_at": "2030-05-06T07:08:21+00:00",
+            "total": len(chosen),
+            "done": len(chosen) - len(unfit),
+            "unfit": len(unfit),
+            **self.sweeping,
+            "reasons": [{"kind": "changed", "rows": len(unfit), "example": unfit[0]["text"], "id": unfit[0]["id"]}]
+            if unfit
+            else [],
+        }
         for row in chosen:
             row["state"] = before if row in unfit else after
         return self.swept
@@ -469,19 +636,53 @@ class FakeAgent(RehearsalVerbs):
 
 
 NOT_COMPARED: Json = {
-    "under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None,
+    "under_way": False,
+    "error": "",
+    "began_at": "",
+    "ended_at": "",
+    "progress": None,
+    "result": None,
 }
 
 NOT_SWEPT: Json = {
-    "action": "", "table": "", "batch": "", "chosen": 0, "under_way": False, "began_at": "", "ended_at": "",
-    "error": "", "remedy": "", "stopped": False, "total": 0, "done": 0, "unfit": 0, "reasons": [], "left_s": None,
+    "action": "",
+    "table": "",
+    "batch": "",
+    "chosen": 0,
+    "under_way": False,
+    "began_at": "",
+    "ended_at": "",
+    "error": "",
+    "remedy": "",
+    "stopped": False,
+    "total": 0,
+    "done": 0,
+    "unfit": 0,
+    "reasons": [],
+    "left_s": None,
 }
 
 
 def files_tree(state: str, **changes: Any) -> Json:
-    return {"name": "portal", "path": "/srv/portal", "state": state, "files": 1200, "size": 2**21, "left_out": 0,
-            "unreadable": [], "unreadable_count": 0, "alike_at": "", "asks": 0, "of": 0, "examples": [], "error": "",
-            "remedy": "", "aside": "", "last": None, **changes}  # fmt: skip
+    return {
+        "name": "portal",
+        "path": "/srv/portal",
+        "state": state,
+        "files": 1200,
+        "size": 2**21,
+        "left_out": 0,
+        "unreadable": [],
+        "unreadable_count": 0,
+        "alike_at": "",
+        "asks": 0,
+        "of": 0,
+        "examples": [],
+        "error": "",
+        "remedy": "",
+        "aside": "",
+        "last": None,
+        **changes,
+    }
 
 
 def files(entry: Json, role: str = "passive", **changes: Any) -> Json:
@@ -490,77 +691,166 @@ def files(entry: Json, role: str = "passive", **changes: Any) -> Json:
 
 def put_aside(stamp: str = "", **changes: Any) -> Json:
     """Return a set of archived copies, as the agent reports it."""
-    listed = [{"table": "public.voucher", "copy": "public.voucher", "rows": 50, "bytes": 16384},
-              {"table": "public.guest", "copy": "public.guest", "rows": 2, "bytes": 8192}]
-    return {"name": f"hsmx_cluster_aside{stamp}", "kept_at": "2030-05-06T07:08:09+00:00", "tables": 2, "rows": 52,
-            "bytes": 24576, "current": not stamp, "listed": listed, **changes}
+    listed = [
+        {"table": "public.voucher", "copy": "public.voucher", "rows": 50, "bytes": 16384},
+        {"table": "public.guest", "copy": "public.guest", "rows": 2, "bytes": 8192},
+    ]
+    return {
+        "name": f"hsmx_cluster_aside{stamp}",
+        "kept_at": "2030-05-06T07:08:09+00:00",
+        "tables": 2,
+        "rows": 52,
+        "bytes": 24576,
+        "current": not stamp,
+        "listed": listed,
+        **changes,
+    }
 
 
 def kept_row(number: int, **changes: Any) -> Json:
     """Return a row of the quarantine, as the agent reports it."""
-    row = {"id": number, "text": f"voucher {8840 + number} created 11:02:13 on gateway-b", "batch": "0" * 32,
-           "source_node": PEER_ID, "term": 3, "end_lsn": "0/1A2B3C8", "committed_at": "2030-05-06T11:02:13+00:00",
-           "kept_at": "2030-05-06T11:09:00+00:00", "schema_name": "public", "table_name": "voucher",
-           "operation": "insert", "key": {"id": str(8840 + number)}, "old_row": None,
-           "new_row": {"id": str(8840 + number), "code": "KX7-22Q", "minutes": "60", "note": None}, "state": "kept",
-           "note": "", "shortened": False}
+    row = {
+        "id": number,
+        "text": f"voucher {8840 + number} created 11:02:13 on gateway-b",
+        "batch": "0" * 32,
+        "source_node": PEER_ID,
+        "term": 3,
+        "end_lsn": "0/1A2B3C8",
+        "committed_at": "2030-05-06T11:02:13+00:00",
+        "kept_at": "2030-05-06T11:09:00+00:00",
+        "schema_name": "public",
+        "table_name": "voucher",
+        "operation": "insert",
+        "key": {"id": str(8840 + number)},
+        "old_row": None,
+        "new_row": {"id": str(8840 + number), "code": "KX7-22Q", "minutes": "60", "note": None},
+        "state": "kept",
+        "note": "",
+        "shortened": False,
+    }
     return {**row, **changes}
 
 
 def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
     """Return why a change of a voucher does not fit any more."""
-    return DataConflict("voucher 8841 was changed on the active gateway, too.", "Compare both and decide.", kind=kind,
-                        wanted={"id": "8841", "code": "KX7-22Q", "minutes": "60"},
-                        present={"id": "8841", "code": "KX7-22Q", "minutes": "90"}, seen=seen)
+    return DataConflict(
+        "voucher 8841 was changed on the active gateway, too.",
+        "Compare both and decide.",
+        kind=kind,
+        wanted={"id": "8841", "code": "KX7-22Q", "minutes": "60"},
+        present={"id": "8841", "code": "KX7-22Q", "minutes": "90"},
+        seen=seen,
+    )
 
 
 def compared(*differing: str, tables: int = 4) -> Json:
     """Return what came of a comparison; in the tables named, keys differ."""
     names = ["public.guest", "public.setting", "public.voucher", "hsmx_cluster.incarnation"][:tables]
-    found = [{"table": name, "rows": 120000, "equal": name not in differing, "key_columns": ["id"],
-              "differing": [["8841"], ["8847"]] if name in differing else [],
-              "differing_rows": 2 if name in differing else 0, "unsettled": 0, "incomplete": False} for name in names]
-    return {**NOT_COMPARED, "began_at": "2030-05-06T07:08:09+00:00", "ended_at": "2030-05-06T07:08:21+00:00",
-            "result": {"equal": not differing, "seconds": 12.2, "tables": found}}
+    found = [
+        {
+            "table": name,
+            "rows": 120000,
+            "equal": name not in differing,
+            "key_columns": ["id"],
+            "differing": [["8841"], ["8847"]] if name in differing else [],
+            "differing_rows": 2 if name in differing else 0,
+            "unsettled": 0,
+            "incomplete": False,
+        }
+        for name in names
+    ]
+    return {
+        **NOT_COMPARED,
+        "began_at": "2030-05-06T07:08:09+00:00",
+        "ended_at": "2030-05-06T07:08:21+00:00",
+        "result": {"equal": not differing, "seconds": 12.2, "tables": found},
+    }
 
 
 def comparing(**changes: Any) -> Json:
     """Return how far a comparison is."""
-    step = {"table": "public.voucher", "tables_done": 2, "tables": 4, "rows": 40000, "expected": 120000,
-            "all_rows": 280000, "all_expected": 360100, "took_s": 9.0, "left_s": 2.6, **changes}
+    step = {
+        "table": "public.voucher",
+        "tables_done": 2,
+        "tables": 4,
+        "rows": 40000,
+        "expected": 120000,
+        "all_rows": 280000,
+        "all_expected": 360100,
+        "took_s": 9.0,
+        "left_s": 2.6,
+        **changes,
+    }
     return {**NOT_COMPARED, "under_way": True, "began_at": "2030-05-06T07:08:09+00:00", "progress": step}
 
 
 def data_status(**changes: Any) -> Json:
     """Return the data of an active gateway that the peer follows, with overrides."""
-    return {"set_up": True, "problem": "", "remedy": "", "synchronous": True,
-            "wants_synchronous": True, "degraded_since_s": None,
-            "follower": {"streaming": True, "caught_up": True, "filled": True, "lag_bytes": 0, "kept_bytes": 16 << 20,
-                         "wal_status": "reserved", "brake_ms": 0},
-            "writable": True, "synchronous_standby": "hsmx_cluster", "version": "15.10", "size_bytes": 35 << 20,
-            "stale": None, "quarantined": 0, "streams": [],
-            "following": {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False},
-            **changes}
+    return {
+        "set_up": True,
+        "problem": "",
+        "remedy": "",
+        "synchronous": True,
+        "wants_synchronous": True,
+        "degraded_since_s": None,
+        "follower": {
+            "streaming": True,
+            "caught_up": True,
+            "filled": True,
+            "lag_bytes": 0,
+            "kept_bytes": 16 << 20,
+            "wal_status": "reserved",
+            "brake_ms": 0,
+        },
+        "writable": True,
+        "synchronous_standby": "hsmx_cluster",
+        "version": "15.10",
+        "size_bytes": 35 << 20,
+        "stale": None,
+        "quarantined": 0,
+        "streams": [],
+        "following": {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False},
+        **changes,
+    }
 
 
 def following_status(**progress: Any) -> Json:
     """Return the data of a passive gateway that follows, or with ``progress`` is on the way to."""
     going = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
-    streams = [{"name": name, "enabled": True, "worker_pid": 4711, "origin_lsn": "0/1A2B3C8", "error_count": 0}
-               for name in ("hsmx_cluster", "hsmx_cluster_bulk")]
-    return data_status(synchronous=False, follower=None, writable=False, synchronous_standby="",
-                       streams=[] if progress else streams, following=going)
+    streams = [
+        {"name": name, "enabled": True, "worker_pid": 4711, "origin_lsn": "0/1A2B3C8", "error_count": 0}
+        for name in ("hsmx_cluster", "hsmx_cluster_bulk")
+    ]
+    return data_status(
+        synchronous=False,
+        follower=None,
+        writable=False,
+        synchronous_standby="",
+        streams=[] if progress else streams,
+        following=going,
+    )
 
 
 def peer_status() -> Json:
-    return {"id": PEER_ID, "name": "gateway-b", "role": "passive", "heard_ms": 62.0, "health": [],
-            "maintenance": False, "firmware": "5.2.03", "version": "0.1.0", "revision": 1}
+    return {
+        "id": PEER_ID,
+        "name": "gateway-b",
+        "role": "passive",
+        "heard_ms": 62.0,
+        "health": [],
+        "maintenance": False,
+        "firmware": "5.2.03",
+        "version": "0.1.0",
+        "revision": 1,
+    }
 
 
 def cluster_settings(paired: bool = True) -> Json:
     def ends(name: str, network: str) -> Json:
-        both = {OWN_ID: {"port": name, "address": f"{network}.1/30"},
-                PEER_ID: {"port": name, "address": f"{network}.2/30"}}
+        both = {
+            OWN_ID: {"port": name, "address": f"{network}.1/30"},
+            PEER_ID: {"port": name, "address": f"{network}.2/30"},
+        }
         return both if paired else {OWN_ID: both[OWN_ID]}
 
     nodes = [{"node_id": OWN_ID, "name": "gateway-a"}, {"node_id": PEER_ID, "name": "gateway-b"}]
@@ -568,8 +858,17 @@ def cluster_settings(paired: bool = True) -> Json:
         "cluster_id": "c" * 32,
         "nodes": nodes if paired else nodes[:1],
         "virtual_ips": [{"address": "10.0.0.100/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
-        "links": [{"kind": "sync", "ends": ends("sync0", "192.168.254")},
-                  {"kind": "backup", "ends": ends("back0", "172.31.0")}],
-        "advanced": {"heartbeat_ms": 100, "ping_pongs": 5, "lease_s": 2, "boot_hold_s": 3, "announce_refresh_s": 100,
-                     "stale_wait_s": 60, "references": ["10.0.0.254"]},
+        "links": [
+            {"kind": "sync", "ends": ends("sync0", "192.168.254")},
+            {"kind": "backup", "ends": ends("back0", "172.31.0")},
+        ],
+        "advanced": {
+            "heartbeat_ms": 100,
+            "ping_pongs": 5,
+            "lease_s": 2,
+            "boot_hold_s": 3,
+            "announce_refresh_s": 100,
+            "stale_wait_s": 60,
+            "references": ["10.0.0.254"],
+        },
     }

@@ -22,9 +22,18 @@ def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.
 
 def facts(node: str, name: str, **changes: Any) -> GatewayFacts:
     whole: dict[str, Any] = {
-        "node_id": node, "name": name, "boot": f"{name} 1", "https": True, "certificate": certificate(1, 20),
-        "problem": "", "firmware": "5.2.03", "version": "0.1.0", "protocol": 4, "protocol_least": 1, **changes,
-    }  # fmt: skip
+        "node_id": node,
+        "name": name,
+        "boot": f"{name} 1",
+        "https": True,
+        "certificate": certificate(1, 20),
+        "problem": "",
+        "firmware": "5.2.03",
+        "version": "0.1.0",
+        "protocol": 4,
+        "protocol_least": 1,
+        **changes,
+    }
     return GatewayFacts(**whole)
 
 
@@ -51,8 +60,9 @@ class Renewing:
         passive = next((node for node in known if node != active), "")
         against = (
             checks(guide.kind, known.get(passive), known[active], guide.before, now)
-            if guide and found and active and found.fails_over_now else ()
-        )  # fmt: skip
+            if guide and found and active and found.fails_over_now
+            else ()
+        )
         return renewal_manager.status(
             guide, found, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now
         )

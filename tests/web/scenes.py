@@ -24,9 +24,11 @@ from .fake_agent import (
 
 #: Pages that need arguments.
 _WITH_ARGUMENTS = {
-    "settings": "?tab=settings", "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
-    "rehearsal_sheet": "rehearsal/sheets/00000001", "incident": f"history/incidents/{FAILOVER['id']}",
-}  # fmt: skip
+    "settings": "?tab=settings",
+    "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
+    "rehearsal_sheet": "rehearsal/sheets/00000001",
+    "incident": f"history/incidents/{FAILOVER['id']}",
+}
 _SILENT = "gateway-b stopped answering (no heartbeat on any link for 131 ms)"
 
 
@@ -59,8 +61,14 @@ def dead(agent: FakeAgent) -> None:
     agent.peer, agent.paths_down = {**peer_status(), "role": "unknown"}, {"sync", "backup"}
     agent.data = data_status(synchronous=False, degraded_since_s=754.0)
     agent.readiness = {"ready": False, "reasons": ["gateway-b is unreachable."]}
-    agent.alarms = [alarm("peer", "critical", "gateway-b is unreachable on every link. A failover is not possible.",
-                          "Check that gateway-b is powered on and its agent is running. Then check its cables.")]
+    agent.alarms = [
+        alarm(
+            "peer",
+            "critical",
+            "gateway-b is unreachable on every link. A failover is not possible.",
+            "Check that gateway-b is powered on and its agent is running. Then check its cables.",
+        )
+    ]
     _took_over(agent, 754.0, _SILENT)
 
 
@@ -72,8 +80,9 @@ def failed_over(agent: FakeAgent) -> None:
     agent.data, agent.files = following_status(), files(files_tree("synchronised"))
     agent.health = [{"key": "no_carrier_0", "text": fault}]
     agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
-    agent.alarms = [alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.",
-                          "Check its cable and switch port.", 12.0)]
+    agent.alarms = [
+        alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.", "Check its cable and switch port.", 12.0)
+    ]
     _took_over(agent, 12.0, f"gateway-a had a fault ({fault})")
 
 
@@ -81,8 +90,14 @@ def quarantine(agent: FakeAgent) -> None:
     healthy(agent)
     agent.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3))
     agent.readiness = {"ready": True, "reasons": []}
-    agent.alarms = [alarm("quarantine_bbbbbbbb", "warning", "Changes of gateway-b in quarantine: 3.",
-                          "Apply them again or discard them.")]
+    agent.alarms = [
+        alarm(
+            "quarantine_bbbbbbbb",
+            "warning",
+            "Changes of gateway-b in quarantine: 3.",
+            "Apply them again or discard them.",
+        )
+    ]
     _took_over(agent, 2_400.0, _SILENT)
 
 
@@ -91,12 +106,22 @@ def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
     agent.since_s, agent.why = since_s, why
     since, moved, until = (_ago(seconds) for seconds in (86_400, since_s, 0))
     other = agent.peer["role"] if agent.peer else "unknown"
-    lanes = [{"node_id": node, "name": name, "periods": [
-        {"since": since, "until": moved, "state": "passive" if role == "active" else "active"},
-        {"since": moved, "until": until, "state": role},
-    ]} for node, name, role in ((OWN_ID, "gateway-a", agent.role), (PEER_ID, "gateway-b", other))]  # fmt: skip
-    incident = FAILOVER | {"at": moved, "text": f"Became active in term 3: {why}",
-                           "node": "gateway-a" if agent.role == "active" else "gateway-b"}  # fmt: skip
+    lanes = [
+        {
+            "node_id": node,
+            "name": name,
+            "periods": [
+                {"since": since, "until": moved, "state": "passive" if role == "active" else "active"},
+                {"since": moved, "until": until, "state": role},
+            ],
+        }
+        for node, name, role in ((OWN_ID, "gateway-a", agent.role), (PEER_ID, "gateway-b", other))
+    ]
+    incident = FAILOVER | {
+        "at": moved,
+        "text": f"Became active in term 3: {why}",
+        "node": "gateway-a" if agent.role == "active" else "gateway-b",
+    }
     _tell_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
 
 

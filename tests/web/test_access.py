@@ -26,9 +26,12 @@ def some(part: re.Match[str]) -> str:
 
 
 def rules(app: Flask) -> list[tuple[str, str]]:
-    return [(method, PART.sub(some, rule.rule))
-            for rule in app.url_map.iter_rules() if rule.rule.startswith(PREFIX)
-            for method in sorted((rule.methods or set()) - {"OPTIONS", "HEAD"})]
+    return [
+        (method, PART.sub(some, rule.rule))
+        for rule in app.url_map.iter_rules()
+        if rule.rule.startswith(PREFIX)
+        for method in sorted((rule.methods or set()) - {"OPTIONS", "HEAD"})
+    ]
 
 
 def test_nothing_but_the_peer_endpoints_is_public(make_app: Any, formed: FakeAgent) -> None:

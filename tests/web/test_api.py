@@ -32,14 +32,33 @@ def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
 
 @pytest.mark.parametrize(
     "query",
-    ["events?limit=501", "events?limit=0", "events?limit=false", "events?limit=", "events?limit=1.5", "events?limit=¹",
-     "events?before=null", "events?before=0", "events?before=9&before=8", "firewall?" + "&".join(["peer=10.0.0.9"] * 9),
-     "firewall?peer=" + "a" * 65, "data/quarantine?after=x", "data/quarantine?limit=-1", "data/quarantine?limit=0",
-     "data/quarantine?limit=201", "data/quarantine?after=99999999999999999999999", "data/quarantine?state=lost",
-     "data/quarantine?table=" + "a" * 201, "data/quarantine?batch=" + "0" * 31, "data/quarantine?node=" + "c" * 33,
-     "data/quarantine/1?node=" + "c" * 33, "data/quarantine/export?format=x",
-     "data/quarantine/export?table=" + "a" * 201, "data/quarantine/export?batch=" + "0" * 41],
-)  # fmt: skip
+    [
+        "events?limit=501",
+        "events?limit=0",
+        "events?limit=false",
+        "events?limit=",
+        "events?limit=1.5",
+        "events?limit=¹",
+        "events?before=null",
+        "events?before=0",
+        "events?before=9&before=8",
+        "firewall?" + "&".join(["peer=10.0.0.9"] * 9),
+        "firewall?peer=" + "a" * 65,
+        "data/quarantine?after=x",
+        "data/quarantine?limit=-1",
+        "data/quarantine?limit=0",
+        "data/quarantine?limit=201",
+        "data/quarantine?after=99999999999999999999999",
+        "data/quarantine?state=lost",
+        "data/quarantine?table=" + "a" * 201,
+        "data/quarantine?batch=" + "0" * 31,
+        "data/quarantine?node=" + "c" * 33,
+        "data/quarantine/1?node=" + "c" * 33,
+        "data/quarantine/export?format=x",
+        "data/quarantine/export?table=" + "a" * 201,
+        "data/quarantine/export?batch=" + "0" * 41,
+    ],
+)
 def test_a_query_against_its_description_is_neither_bent_nor_left_out(
     client: Any, formed: FakeAgent, query: str
 ) -> None:

@@ -14,14 +14,17 @@ from .fake_agent import FakeAgent, cluster_settings
 from .test_api import post
 
 
-@pytest.mark.parametrize(("wrong", "text", "remedy"), [
-    ({"alias": []}, "'alias' in settings.", "'aliases'?"),
-    ({"advanced": {"hearbeat_ms": 200}}, "'hearbeat_ms' in settings.advanced.", "'heartbeat_ms'?"),
-    ({"routes": [{}, {"gateway": ""}]}, "'gateway' in settings.routes.1.", "destination, via, port."),
-    ({"links": [{"ends": {"a": {"PORT": ""}}}]}, "'PORT' in settings.links.0.ends.a.", "'port'?"),
-    ({"pppoe": [{"pasword": "s3cret"}]}, "'pasword' in settings.pppoe.0.", "'password'?"),
-    ({"notify": [{"recipient": []}]}, "'recipient' in settings.notify.0.", "'recipients'?"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("wrong", "text", "remedy"),
+    [
+        ({"alias": []}, "'alias' in settings.", "'aliases'?"),
+        ({"advanced": {"hearbeat_ms": 200}}, "'hearbeat_ms' in settings.advanced.", "'heartbeat_ms'?"),
+        ({"routes": [{}, {"gateway": ""}]}, "'gateway' in settings.routes.1.", "destination, via, port."),
+        ({"links": [{"ends": {"a": {"PORT": ""}}}]}, "'PORT' in settings.links.0.ends.a.", "'port'?"),
+        ({"pppoe": [{"pasword": "s3cret"}]}, "'pasword' in settings.pppoe.0.", "'password'?"),
+        ({"notify": [{"recipient": []}]}, "'recipient' in settings.notify.0.", "'recipients'?"),
+    ],
+)
 def test_in_settings(client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str) -> None:
     for path in ("settings", "preflight", "create"):
         answer = post(client, path, settings=cluster_settings() | wrong)

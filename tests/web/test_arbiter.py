@@ -12,15 +12,23 @@ from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
 TOLD = {"required": False, "answers": True, "since_s": 7300.0, "text": "", "word": None}
-CASES = [({}, "✓ Arbiter: reachable for 2 h 1 min; it is used only if the gateways lose contact."),
-         ({"word": "granted"}, "! Arbiter: No heartbeats arrive from gateway-b. The arbiter lets this gateway serve."),
-         ({"word": "denied"},
-          "! Arbiter: No heartbeats arrive from gateway-b. The arbiter lets gateway-b serve instead of this gateway."),
-         ({"answers": False, "text": "192.0.2.7:2379 cannot be reached"},
-          "! Arbiter: has not answered for 2 h 1 min (192.0.2.7:2379 cannot be reached). This has no effect while the "
-          "gateways are in contact."),
-         ({"answers": False, "required": True, "text": "<b>"},
-          "✕ Arbiter: has not answered for 2 h 1 min (<b>). If the gateways lose contact now, neither serves guests.")]
+CASES = [
+    ({}, "✓ Arbiter: reachable for 2 h 1 min; it is used only if the gateways lose contact."),
+    ({"word": "granted"}, "! Arbiter: No heartbeats arrive from gateway-b. The arbiter lets this gateway serve."),
+    (
+        {"word": "denied"},
+        "! Arbiter: No heartbeats arrive from gateway-b. The arbiter lets gateway-b serve instead of this gateway.",
+    ),
+    (
+        {"answers": False, "text": "192.0.2.7:2379 cannot be reached"},
+        "! Arbiter: has not answered for 2 h 1 min (192.0.2.7:2379 cannot be reached). This has no effect while the "
+        "gateways are in contact.",
+    ),
+    (
+        {"answers": False, "required": True, "text": "<b>"},
+        "✕ Arbiter: has not answered for 2 h 1 min (<b>). If the gateways lose contact now, neither serves guests.",
+    ),
+]
 
 
 @pytest.mark.parametrize(("told", "line"), CASES)

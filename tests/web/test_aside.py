@@ -80,8 +80,15 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "<b>" not in answer.text and "\u202e" not in answer.text
     command = words.look_command(name, "hsmx_cluster_aside", name)
-    assert shlex.split(command) == ["sudo", "-u", "postgres", "psql", name, "-c", 'TABLE "hsmx_cluster_aside"."'
-                                    + name.replace('"', '""') + '"']
+    assert shlex.split(command) == [
+        "sudo",
+        "-u",
+        "postgres",
+        "psql",
+        name,
+        "-c",
+        'TABLE "hsmx_cluster_aside"."' + name.replace('"', '""') + '"',
+    ]
     assert shlex.split(words.dump_command(name, name))[3:6] == ["pg_dump", f"--schema={name}", name]
 
 

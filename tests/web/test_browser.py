@@ -32,7 +32,8 @@ POLICY = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src '
 def browser() -> Iterator[Any]:
     with playwright.sync_playwright() as started:
         chromium = started.chromium.launch(
-            executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu", "--disable-background-networking"])
+            executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu", "--disable-background-networking"]
+        )
         yield chromium
         chromium.close()
 
@@ -195,9 +196,14 @@ def test_the_answer_to_what_was_pressed_is_waited_for(page: Any, formed: FakeAge
 
 def test_agent_goes_and_comes_back(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
-    page.route("**/status.json*", lambda route: route.fulfill(
-        status=503, content_type="application/json",
-        body='{"page": "absent", "version": "absent", "parts": {"headline": "<h1>not running</h1>"}}'))
+    page.route(
+        "**/status.json*",
+        lambda route: route.fulfill(
+            status=503,
+            content_type="application/json",
+            body='{"page": "absent", "version": "absent", "parts": {"headline": "<h1>not running</h1>"}}',
+        ),
+    )
     page.get_by_role("heading", name="not running").wait_for()
     page.unroute("**/status.json*")
     page.get_by_role("heading", name="gateway-a is active").wait_for()
@@ -214,12 +220,33 @@ def test_phone_has_no_sideways_scrolling(page: Any, formed: FakeAgent) -> None:
     formed.settings["networks"] = [network]
     formed.settings["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": "interface-" + "x" * 50}]
     user = "u" * 60 + "@provider.example"
-    formed.settings["pppoe"] = [{"name": "fibre", "port": "lan0.100", "user": user, "password": "", "service": "",
-                                 "concentrator": "", "mtu": 1492, "default_route": True, "enabled": True}]
+    formed.settings["pppoe"] = [
+        {
+            "name": "fibre",
+            "port": "lan0.100",
+            "user": user,
+            "password": "",
+            "service": "",
+            "concentrator": "",
+            "mtu": 1492,
+            "default_route": True,
+            "enabled": True,
+        }
+    ]
     target = Target("night", "mail", "m" * 60 + ".example.com", recipients=("n" * 60 + "@x.example",))
     formed.settings["notify"] = [target.as_dict()]
-    for path in ("/", "/events", "/coverage", "/failover", "/networks", "/pppoe", "/pppoe/fibre", "/notifications",
-                 "/?tab=settings", "/notifications/target/night"):  # fmt: skip
+    for path in (
+        "/",
+        "/events",
+        "/coverage",
+        "/failover",
+        "/networks",
+        "/pppoe",
+        "/pppoe/fibre",
+        "/notifications",
+        "/?tab=settings",
+        "/notifications/target/night",
+    ):
         page.goto(PREFIX + path)
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
@@ -286,8 +313,13 @@ def test_somebody_is_told_of_alarms_and_that_is_tested(page: Any, formed: FakeAg
     page.get_by_text("Nobody is notified of alarms yet").wait_for()
     page.get_by_text("Add e-mail recipients").click()
     form = page.locator("form[action$='/notifications/mail']")
-    for label, text in (("Name", "night"), ("Mail server", "mail.example.com"), ("Sender", "g@example.com"),
-                        ("User name", "gateway"), ("Password", "geheim")):  # fmt: skip
+    for label, text in (
+        ("Name", "night"),
+        ("Mail server", "mail.example.com"),
+        ("Sender", "g@example.com"),
+        ("User name", "gateway"),
+        ("Password", "geheim"),
+    ):
         form.get_by_label(label, exact=True).fill(text)
     form.get_by_label("Recipients").fill("night@")
     form.get_by_role("button", name="Add").click()

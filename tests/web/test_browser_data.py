@@ -15,14 +15,22 @@ from .test_browser import browser, page, pytestmark  # noqa: F401  # fixtures, a
 
 def scene(agent: FakeAgent) -> None:
     long = {"id": "1", "note": "x" * 400, "name": "Maria-Antonia von und zu Hohenlohe"}
-    agent.keep(PEER_ID, kept_row(1), kept_row(2, operation="update", old_row={**long, "note": "y"}, new_row=long,
-                                              table_name="guest", label="5f3a" * 12))
+    agent.keep(
+        PEER_ID,
+        kept_row(1),
+        kept_row(
+            2, operation="update", old_row={**long, "note": "y"}, new_row=long, table_name="guest", label="5f3a" * 12
+        ),
+    )
     agent.conflict_of[1] = conflict_of()
 
 
 PAGES = {
-    "list": f"/quarantine?node={PEER_ID}", "row": f"/quarantine/row?node={PEER_ID}&id=2",
-    "discard": f"/quarantine/many?action=discard&node={PEER_ID}&id=1&id=2", "verify": "/verify", "replace": "/replace",
+    "list": f"/quarantine?node={PEER_ID}",
+    "row": f"/quarantine/row?node={PEER_ID}&id=2",
+    "discard": f"/quarantine/many?action=discard&node={PEER_ID}&id=1&id=2",
+    "verify": "/verify",
+    "replace": "/replace",
 }
 
 

@@ -36,8 +36,17 @@ from .test_settings_page import kinds_recorded
 
 KINDS = kinds_recorded()
 
-CREATE = ["create", "--virtual-ip", "10.0.0.100/24@lan0", "--sync", "192.168.254.1/30@sync0",
-          "--backup", "172.31.0.1/30@back0", "--reference", "10.0.0.254"]
+CREATE = [
+    "create",
+    "--virtual-ip",
+    "10.0.0.100/24@lan0",
+    "--sync",
+    "192.168.254.1/30@sync0",
+    "--backup",
+    "172.31.0.1/30@back0",
+    "--reference",
+    "10.0.0.254",
+]
 
 
 def run(app: Flask, *arguments: str) -> Result:
@@ -59,21 +68,42 @@ def test_create(app: Flask, agent: FakeAgent) -> None:
 
 
 def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
-    result = run(app, *CREATE, "--virtual-ip", "2001:db8::5/64@lan0,off-subnet,virtual-mac", "--service",
-                 "10.0.0.1/24@lan0", "--heartbeat-ms", "50", "--ping-pongs", "3", "--lease-s", "4")
+    result = run(
+        app,
+        *CREATE,
+        "--virtual-ip",
+        "2001:db8::5/64@lan0,off-subnet,virtual-mac",
+        "--service",
+        "10.0.0.1/24@lan0",
+        "--heartbeat-ms",
+        "50",
+        "--ping-pongs",
+        "3",
+        "--lease-s",
+        "4",
+    )
     assert result.exit_code == 0, result.output
     assert CODE in result.stdout and "flask cluster join 192.168.254.1" in result.stdout
     settings = agent.calls[-1][1]["settings"]
     assert settings["virtual_ips"][1] == {
-        "address": "2001:db8::5/64", "port": "lan0", "off_subnet": True, "virtual_mac": True}
+        "address": "2001:db8::5/64",
+        "port": "lan0",
+        "off_subnet": True,
+        "virtual_mac": True,
+    }
     assert [link["kind"] for link in settings["links"]] == ["sync", "backup", "service"]
     assert settings["advanced"]["lease_s"] == 4
 
 
 @pytest.mark.parametrize(
     ("virtual_ip", "message"),
-    [("10.0.0.100/24", "ADDRESS/PREFIX@"), ("10.0.0.0/24@lan0", "address of its network"),
-     ("10.0.0.100@lan0", "prefix length"), ("10.0.0.100/24@lan0,shiny", "no option shiny"), ("@", "ADDRESS/PREFIX")],
+    [
+        ("10.0.0.100/24", "ADDRESS/PREFIX@"),
+        ("10.0.0.0/24@lan0", "address of its network"),
+        ("10.0.0.100@lan0", "prefix length"),
+        ("10.0.0.100/24@lan0,shiny", "no option shiny"),
+        ("@", "ADDRESS/PREFIX"),
+    ],
 )
 def test_create_with_a_wrong_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
     result = run(app, "create", "--virtual-ip", virtual_ip, "--sync", "192.168.254.1/30@sync0")
@@ -104,8 +134,11 @@ def test_join(app: Flask, agent: FakeAgent) -> None:
     with joined.connected_to(listener):
         found = answer(app, "join", "192.168.254.2:8080", CODE, "--sync", "192.168.254.1/30@sync0")
     assert found["peer"] == "gateway-b" and heard == ["gateway-b"]
-    assert agent.calls[-1][1] == {"address": "192.168.254.2:8080", "code": CODE,
-                                  "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}}
+    assert agent.calls[-1][1] == {
+        "address": "192.168.254.2:8080",
+        "code": CODE,
+        "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}},
+    }
 
 
 def test_a_join_whose_data_does_not_follow_yet_says_so(app: Flask, agent: FakeAgent) -> None:
@@ -127,8 +160,7 @@ def test_the_code_need_not_stand_in_the_process_list(app: Flask, agent: FakeAgen
 def test_join_with_a_wrong_code(app: Flask, agent: FakeAgent) -> None:
     result = run(app, "join", "192.168.254.2", "WRONG", "--sync", "192.168.254.1/30@sync0")
     assert result.exit_code == 1
-    assert result.stderr == ("Error: The code is wrong or has expired.\n"
-                             "Ask for a new code on the first gateway.\n")
+    assert result.stderr == ("Error: The code is wrong or has expired.\nAsk for a new code on the first gateway.\n")
 
 
 @pytest.mark.parametrize("address", ["gateway-a", "10.0.0.1:x", "10.0.0.1:0", "[::1", "224.0.0.1", "-"])
@@ -144,13 +176,19 @@ def test_join_over_ipv6(app: Flask, agent: FakeAgent) -> None:
 
 def test_status(app: Flask, formed: FakeAgent) -> None:
     assert answer(app, "status") == formed.verb_status()
-    formed.alarms = [{"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.",
-                      "since_s": 3}]
+    formed.alarms = [
+        {"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.", "since_s": 3}
+    ]
     text = run(app, "status").stdout
-    for part in ("gateway-a is active.", "(1 day 2 h), because an operator requested a failover.",
-                 "gateway-a answers on 10.0.0.100. gateway-b is passive.",
-                 "Would a failover work now? No.", "sync: up", "! The sync cable is cut. Mend it.",
-                 "not replicated"):
+    for part in (
+        "gateway-a is active.",
+        "(1 day 2 h), because an operator requested a failover.",
+        "gateway-a answers on 10.0.0.100. gateway-b is passive.",
+        "Would a failover work now? No.",
+        "sync: up",
+        "! The sync cable is cut. Mend it.",
+        "not replicated",
+    ):
         assert part in text
 
 
@@ -166,7 +204,8 @@ def test_status_of_the_data(app: Flask, formed: FakeAgent) -> None:
 def test_status_of_a_first_copy(app: Flask, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.data = following_status(
-        step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True)
+        step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
+    )
     text = run(app, "database", "status").stdout
     assert "i The initial copy is in progress. Copying the other gateway's data." in text
     assert "1,200 of 50,000 rows" in text
@@ -221,8 +260,7 @@ def test_leave(app: Flask, formed: FakeAgent) -> None:
 def test_a_conflict_of_settings_is_shown_and_ended(app: Flask, formed: FakeAgent) -> None:
     theirs = cluster_settings()
     theirs["advanced"]["heartbeat_ms"] = 250
-    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs,
-                       "mine": False}
+    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     said = run(app, "settings").stdout
     assert "flask cluster settings --keep mine" in said and "Heartbeat interval: 100 ms here, 250 ms there" in said
     assert said.count(" there") == 1, "what is alike is not compared"
@@ -252,10 +290,16 @@ def test_settings(app: Flask, formed: FakeAgent) -> None:
 
 def test_edits(app: Flask, formed: FakeAgent) -> None:
     formed.ports[0]["addresses"].append("10.9.0.1/24")
-    edits = ["heartbeat_ms=200", "stale_wait_s=never", "references=10.0.0.254 10.0.0.253",
-             "virtual_ip.2=10.0.0.101/24@lan0",
-             "backup.gateway-a=", "backup.gateway-b=", "service.gateway-a=10.9.0.1/24@lan0",
-             "service.gateway-b=10.9.0.2/24@lan0"]
+    edits = [
+        "heartbeat_ms=200",
+        "stale_wait_s=never",
+        "references=10.0.0.254 10.0.0.253",
+        "virtual_ip.2=10.0.0.101/24@lan0",
+        "backup.gateway-a=",
+        "backup.gateway-b=",
+        "service.gateway-a=10.9.0.1/24@lan0",
+        "service.gateway-b=10.9.0.2/24@lan0",
+    ]
     found = answer(app, "settings", *(part for edit in edits for part in ("--set", edit)))
     assert found == {"revision": 2, "delivered": True, "unprobed": 0}
     saved = formed.settings
@@ -264,14 +308,25 @@ def test_edits(app: Flask, formed: FakeAgent) -> None:
     assert saved["advanced"]["references"] == ["10.0.0.254", "10.0.0.253"]
     assert len(saved["virtual_ips"]) == 2
     assert {link["kind"]: link["ends"] for link in saved["links"]}["service"] == {
-        OWN_ID: {"port": "lan0", "address": "10.9.0.1/24"}, PEER_ID: {"port": "lan0", "address": "10.9.0.2/24"}}
+        OWN_ID: {"port": "lan0", "address": "10.9.0.1/24"},
+        PEER_ID: {"port": "lan0", "address": "10.9.0.2/24"},
+    }
     assert "backup" not in [link["kind"] for link in saved["links"]]
 
 
 @pytest.mark.parametrize(
     "edit",
-    ["heartbeat_ms", "heartbeat_ms=fast", "colour=red", "sync.nobody=10.0.0.1/24@lan0", "virtual_ip.3=10.0.0.9/24@lan0",
-     "sync.gateway-a=nonsense", "references=a", "heartbeat_ms=1", "virtual_ip.1="],
+    [
+        "heartbeat_ms",
+        "heartbeat_ms=fast",
+        "colour=red",
+        "sync.nobody=10.0.0.1/24@lan0",
+        "virtual_ip.3=10.0.0.9/24@lan0",
+        "sync.gateway-a=nonsense",
+        "references=a",
+        "heartbeat_ms=1",
+        "virtual_ip.1=",
+    ],
 )
 def test_wrong_edits(app: Flask, formed: FakeAgent, edit: str) -> None:
     result = run(app, "settings", "--set", edit)
@@ -333,8 +388,14 @@ def test_a_guests_text_does_not_act_on_the_terminal(app: Flask, formed: FakeAgen
     formed.keep(OWN_ID, kept_row(1, text=text, new_row={"id": text}))
     formed.conflict_of[1] = DataConflict(text, kind="changed", wanted={"id": text}, present={"id": text})
     formed.refusals["discard"] = RequestRefused(text, text)
-    for arguments in (["quarantine"], ["quarantine", "--row", "1"], ["reapply", "1"], ["discard", "1"],
-                      ["quarantine", "--json"], ["reapply", "1", "--json"]):
+    for arguments in (
+        ["quarantine"],
+        ["quarantine", "--row", "1"],
+        ["reapply", "1"],
+        ["discard", "1"],
+        ["quarantine", "--json"],
+        ["reapply", "1", "--json"],
+    ):
         result = run(app, "database", *arguments)
         assert r"\u001b]0;owned" in result.output
         assert not {"\x1b", "\x07", "\x9b", "\u202e"} & set(result.output) and "\nroom" not in result.output

@@ -25,12 +25,24 @@ URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 @pytest.fixture
 def metadata() -> MetaData:
     metadata = MetaData()
-    Table("voucher", metadata, Column("id", Integer, primary_key=True), Column("code", String(14)),
-          Column("length", Integer, Computed("length(code)")), Column("seen", Integer, info={"cluster": "local"}),
-          info={"cluster": Shared(why="a voucher is good on <both>")})
+    Table(
+        "voucher",
+        metadata,
+        Column("id", Integer, primary_key=True),
+        Column("code", String(14)),
+        Column("length", Integer, Computed("length(code)")),
+        Column("seen", Integer, info={"cluster": "local"}),
+        info={"cluster": Shared(why="a voucher is good on <both>")},
+    )
     Table("interface", metadata, Column("kind", String(8), primary_key=True), Column("id", Integer, primary_key=True))
-    Table("port_address", metadata, Column("port", String(15), primary_key=True), Column("own", String(49)),
-          Column("other", String(49)), info={"cluster": Shared(mirrored=(("own", "other"),))})
+    Table(
+        "port_address",
+        metadata,
+        Column("port", String(15), primary_key=True),
+        Column("own", String(49)),
+        Column("other", String(49)),
+        info={"cluster": Shared(mirrored=(("own", "other"),))},
+    )
     Table("log", metadata, Column("id", Integer, primary_key=True), info={"cluster": "bulk"})
     Table("licence", metadata, Column("id", Integer, primary_key=True))
     Table("guest", metadata, Column("id", Integer, primary_key=True), Column("log_id", ForeignKey("log.id")))
@@ -52,11 +64,18 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
         for column in table.columns:
             assert column.name in text
     for words in (
-        "a voucher is good on &lt;both&gt;", "kind &lt;&gt; &#39;wan&#39;", "rule: a licence belongs to one gateway",
-        "not declared", "radius.nas", "bulk: shared, may lag", "swapped between the gateways",
-        "stored as other on the other gateway", "computed by each gateway",
+        "a voucher is good on &lt;both&gt;",
+        "kind &lt;&gt; &#39;wan&#39;",
+        "rule: a licence belongs to one gateway",
+        "not declared",
+        "radius.nas",
+        "bulk: shared, may lag",
+        "swapped between the gateways",
+        "stored as other on the other gateway",
+        "computed by each gateway",
         "declared local: each gateway has its own value",
-        "4 shared, 2 bulk, 1 local; 1 of them not declared", "is a bulk table and may lag behind",
+        "4 shared, 2 bulk, 1 local; 1 of them not declared",
+        "is a bulk table and may lag behind",
         "its columns are not listed",
     ):
         assert words in text
@@ -96,7 +115,11 @@ def test_command_line(make_app: Any, metadata: MetaData) -> None:
     assert found["replicable"] is True
     voucher = next(table for table in found["tables"] if table["name"] == "public.voucher")
     assert [(field["name"], field["kind"], field["key"]) for field in voucher["fields"]] == [
-        ("id", "shared", True), ("code", "shared", False), ("length", "computed", False), ("seen", "local", False)]
+        ("id", "shared", True),
+        ("code", "shared", False),
+        ("length", "computed", False),
+        ("seen", "local", False),
+    ]
 
 
 def test_without_postgresql_it_says_what_would_be(make_app: Any, metadata: MetaData) -> None:

@@ -18,38 +18,100 @@ from .fake_agent import FakeAgent, data_status, following_status, peer_status
 COPIES = "Copying the other gateway's data"
 STATES: dict[str, tuple[str, Any, str, str]] = {
     "synchronous": ("active", data_status(), "ok", "Every write is confirmed by both gateways."),
-    "degraded": ("active", data_status(synchronous=False, degraded_since_s=725.0), "bad",
-                 "For 12 min 5 s, writes have been confirmed by this gateway only."),
-    "degraded, and slowed": ("active", data_status(synchronous=False, degraded_since_s=9.0, follower={
-        **data_status()["follower"], "lag_bytes": 3 << 20, "brake_ms": 16}), "bad",
-        "gateway only. Writes are throttled by 16 ms each so that gateway-b can catch up (3.0 MB left)."),
-    "being filled": ("active", data_status(synchronous=False, degraded_since_s=725.0, follower={
-        **data_status()["follower"], "streaming": False, "filled": False}), "info",
-        "The initial copy to gateway-b is in progress."),
+    "degraded": (
+        "active",
+        data_status(synchronous=False, degraded_since_s=725.0),
+        "bad",
+        "For 12 min 5 s, writes have been confirmed by this gateway only.",
+    ),
+    "degraded, and slowed": (
+        "active",
+        data_status(
+            synchronous=False,
+            degraded_since_s=9.0,
+            follower={**data_status()["follower"], "lag_bytes": 3 << 20, "brake_ms": 16},
+        ),
+        "bad",
+        "gateway only. Writes are throttled by 16 ms each so that gateway-b can catch up (3.0 MB left).",
+    ),
+    "being filled": (
+        "active",
+        data_status(
+            synchronous=False,
+            degraded_since_s=725.0,
+            follower={**data_status()["follower"], "streaming": False, "filled": False},
+        ),
+        "info",
+        "The initial copy to gateway-b is in progress.",
+    ),
     "a moment": ("active", data_status(synchronous=False), "warn", "are currently confirmed by this gateway only."),
-    "by choice": ("active", data_status(synchronous=False, wants_synchronous=False), "info",
-                  "by this gateway only: replication is configured as asynchronous."),
-    "by choice, alone": ("active", data_status(synchronous=False, wants_synchronous=False, follower=None), "bad",
-                         "gateway-b receives no changes from this gateway."),
+    "by choice": (
+        "active",
+        data_status(synchronous=False, wants_synchronous=False),
+        "info",
+        "by this gateway only: replication is configured as asynchronous.",
+    ),
+    "by choice, alone": (
+        "active",
+        data_status(synchronous=False, wants_synchronous=False, follower=None),
+        "bad",
+        "gateway-b receives no changes from this gateway.",
+    ),
     "read-only": ("active", data_status(writable=False), "bad", "This gateway's database refuses writes."),
     "follows": ("passive", following_status(), "ok", "This gateway replicates from gateway-b."),
     "begins": ("passive", following_status(step="", under_way=True), "info", "Replication from gateway-b is starting."),
-    "rejoins": ("passive", following_status(step="Replacing changed rows", under_way=True), "info",
-                "The resync with gateway-b is in progress. Replacing changed rows."),
-    "copies": ("passive", following_status(step=COPIES, done=1200, total=50000, copying=True, under_way=True), "info",
-               "The initial copy is in progress. Copying the other gateway's data."),
-    "failed": ("passive", following_status(step=COPIES, error="The disk is full"), "bad",
-               "This gateway does not replicate from gateway-b: The disk is full"),
-    "cut": ("passive", data_status(synchronous=False, follower=None, streams=[
-        {"name": "hsmx_cluster", "enabled": True, "worker_pid": None, "origin_lsn": "0/0", "error_count": 3}]), "warn",
-        "This gateway currently receives no changes from gateway-b."),
+    "rejoins": (
+        "passive",
+        following_status(step="Replacing changed rows", under_way=True),
+        "info",
+        "The resync with gateway-b is in progress. Replacing changed rows.",
+    ),
+    "copies": (
+        "passive",
+        following_status(step=COPIES, done=1200, total=50000, copying=True, under_way=True),
+        "info",
+        "The initial copy is in progress. Copying the other gateway's data.",
+    ),
+    "failed": (
+        "passive",
+        following_status(step=COPIES, error="The disk is full"),
+        "bad",
+        "This gateway does not replicate from gateway-b: The disk is full",
+    ),
+    "cut": (
+        "passive",
+        data_status(
+            synchronous=False,
+            follower=None,
+            streams=[
+                {"name": "hsmx_cluster", "enabled": True, "worker_pid": None, "origin_lsn": "0/0", "error_count": 3}
+            ],
+        ),
+        "warn",
+        "This gateway currently receives no changes from gateway-b.",
+    ),
     "not yet": ("passive", data_status(synchronous=False, follower=None), "warn", "replicate from gateway-b yet."),
-    "problem": ("active", data_status(problem="PostgreSQL does not answer.", remedy="Start it."), "bad",
-                "cannot be replicated: PostgreSQL does not answer."),
-    "set-up": ("active", {"set_up": False, "problem": "", "remedy": "", "synchronous": False, "degraded_since_s": None,
-                          "follower": None}, "info", "is being set up"),
+    "problem": (
+        "active",
+        data_status(problem="PostgreSQL does not answer.", remedy="Start it."),
+        "bad",
+        "cannot be replicated: PostgreSQL does not answer.",
+    ),
+    "set-up": (
+        "active",
+        {
+            "set_up": False,
+            "problem": "",
+            "remedy": "",
+            "synchronous": False,
+            "degraded_since_s": None,
+            "follower": None,
+        },
+        "info",
+        "is being set up",
+    ),
     "no cluster in force": ("standalone", data_status(follower=None), "warn", "until the cluster settings are"),
-}  # fmt: skip
+}
 
 
 def shown(client: Any) -> str:
@@ -106,8 +168,12 @@ def test_a_take_over_of_this_moment_is_not_said_to_refuse_writes(formed: FakeAge
 
 @pytest.mark.parametrize(
     ("done", "total", "element", "text"),
-    [(0, 0, "", ""), (1200, 0, "", "1,200 rows so far"), (1200, 50000, ' value="1200" max="50000"', "1,200 of 50,000"),
-     (0, 50000, ' value="0" max="50000"', "0 of 50,000 rows")],
+    [
+        (0, 0, "", ""),
+        (1200, 0, "", "1,200 rows so far"),
+        (1200, 50000, ' value="1200" max="50000"', "1,200 of 50,000"),
+        (0, 50000, ' value="0" max="50000"', "0 of 50,000 rows"),
+    ],
 )
 def test_progress_is_what_was_told(
     client: Any, formed: FakeAgent, done: int, total: int, element: str, text: str
@@ -142,9 +208,7 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
         ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],
 )
-def test_data_that_may_be_older_is_said_to_be(
-    client: Any, formed: FakeAgent, role: str, stale: Any, text: str
-) -> None:
+def test_data_that_may_be_older_is_said_to_be(client: Any, formed: FakeAgent, role: str, stale: Any, text: str) -> None:
     formed.role = role
     formed.data = data_status(synchronous=False, stale=stale)
     part = shown(client)

@@ -116,10 +116,11 @@ def test_keys_from_the_environment_are_texts(make_app: Any) -> None:
 def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
     app = Flask(__name__)
     app.config |= {
-        "HSMX_CLUSTER_FIRMWARE_VERSION": "1", "HSMX_CLUSTER_STATE_DIR": str(tmp_path),
+        "HSMX_CLUSTER_FIRMWARE_VERSION": "1",
+        "HSMX_CLUSTER_STATE_DIR": str(tmp_path),
         "HSMX_CLUSTER_SERVICES": '[{"name": "dhcp", "unit": "kea.service"}]',
         "HSMX_CLUSTER_HOOKS": [{"name": "x", "step": "after_active", "command": ["/bin/true"]}],
-    }  # fmt: skip
+    }
     cluster = HSMXCluster(app, allow_unprotected=True)
 
     @cluster.hook("before_active", order=3)
@@ -131,7 +132,9 @@ def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
         stated = ServicesConfig.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
     assert [one.unit for one in stated.services] == ["kea.service"] and stated.runner == ("/bin/flask", "hooks")
     assert [(one.name, one.step, one.order, one.number) for one in stated.hooks] == [
-        ("x", "after_active", 0, -1), ("prepare", "before_active", 3, 0)]  # fmt: skip
+        ("x", "after_active", 0, -1),
+        ("prepare", "before_active", 3, 0),
+    ]
 
 
 def test_the_agent_calls_hooks_by_the_command_that_started_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,8 +190,9 @@ def test_several_apps_with_one_object(tmp_path: Path) -> None:
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
         app = Flask(name)
-        app.config.update(SECRET_KEY=name, HSMX_CLUSTER_STATE_DIR=str(tmp_path / name),
-                          HSMX_CLUSTER_FIRMWARE_VERSION=name)
+        app.config.update(
+            SECRET_KEY=name, HSMX_CLUSTER_STATE_DIR=str(tmp_path / name), HSMX_CLUSTER_FIRMWARE_VERSION=name
+        )
         cluster.init_app(app)
         apps.append(app)
     with FakeAgent().listening(tmp_path / "one" / "agent.sock") as first:
@@ -263,8 +267,10 @@ def test_strange_database(make_app: Any) -> None:
 def test_base_template_of_the_host(tmp_path: Path, make_app: Any, formed: FakeAgent) -> None:
     templates = tmp_path / "templates"
     (templates / "hsmx_cluster").mkdir(parents=True)
-    (templates / "frame.html").write_text("<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}"
-                                          "<nav>Firmware</nav>{% block content %}{% endblock %}")
+    (templates / "frame.html").write_text(
+        "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}"
+        "<nav>Firmware</nav>{% block content %}{% endblock %}"
+    )
     (templates / "hsmx_cluster" / "events.html").write_text("our own list")
     app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="frame.html")
     app.template_folder = str(templates)
@@ -281,6 +287,9 @@ def test_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
         heard.append((sender, revision))
 
     with settings_saved.connected_to(listener):
-        client.post(PREFIX + "/api/settings", json={"settings": cluster_settings(), "base_revision": 1},
-                    headers={"X-HSMX-Cluster": "1"})
+        client.post(
+            PREFIX + "/api/settings",
+            json={"settings": cluster_settings(), "base_revision": 1},
+            headers={"X-HSMX-Cluster": "1"},
+        )
     assert heard == [(app, 2)]

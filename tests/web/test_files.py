@@ -19,10 +19,16 @@ STATES: dict[str, tuple[Json, str, str]] = {
     "same": (files(tree("synchronised")), "ok", "1,200 files, 2.0 MB, identical on gateway-b"),
     "copying": (files(tree("copying"), progress=PROGRESS), "info", "10 of 40 files, 1.0 kB of 4.0 kB"),
     "asks": (ASKS, "bad", "awaiting your approval: 300"),
-    "asks there": (files(tree("asks_there", asks=300), role="active"), "bad",
-                   "approval on the Files page of gateway-b: 300"),
-    "failed": (files(tree("failed", error="it <broke>.", remedy="Mend it.")), "warn",
-               "could not be copied: it <broke>. Mend it."),
+    "asks there": (
+        files(tree("asks_there", asks=300), role="active"),
+        "bad",
+        "approval on the Files page of gateway-b: 300",
+    ),
+    "failed": (
+        files(tree("failed", error="it <broke>.", remedy="Mend it.")),
+        "warn",
+        "could not be copied: it <broke>. Mend it.",
+    ),
     "problem": (files(tree("waiting"), problem="rsync is not installed."), "warn", "rsync is not installed."),
     "unreadable": (files(tree("synchronised", unreadable_count=3)), "ok", "unreadable: 3"),
 }
@@ -42,10 +48,15 @@ def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, form
     assert "No files are replicated" in client.get(PREFIX + "/files").text
 
 
-@pytest.mark.parametrize(("database", "trees", "said"), [
-    (False, False, "Only the addresses are shared"), (True, False, "Files are not replicated"),
-    (False, True, "The database, with guests and vouchers, is not replicated"), (True, True, ""),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("database", "trees", "said"),
+    [
+        (False, False, "Only the addresses are shared"),
+        (True, False, "Files are not replicated"),
+        (False, True, "The database, with guests and vouchers, is not replicated"),
+        (True, True, ""),
+    ],
+)
 def test_what_is_not_replicated_is_said_and_nothing_else(
     client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, said: str
 ) -> None:

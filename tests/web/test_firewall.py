@@ -27,11 +27,18 @@ def run(app: Flask, *arguments: str) -> tuple[int, str]:
 
 def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, formed: FakeAgent) -> None:
     text = client.get(PAGE).text
-    for shown in ("22/tcp", "80/tcp", "5432/tcp", "5555/udp", "192.168.254.2", "Files, over ssh",
-                  "iptables -I INPUT -s 172.31.0.2/32 -p udp --dport 5555",
-                  "ip saddr 192.168.254.2 tcp dport 22 accept"):
+    for shown in (
+        "22/tcp",
+        "80/tcp",
+        "5432/tcp",
+        "5555/udp",
+        "192.168.254.2",
+        "Files, over ssh",
+        "iptables -I INPUT -s 172.31.0.2/32 -p udp --dport 5555",
+        "ip saddr 192.168.254.2 tcp dport 22 accept",
+    ):
         assert shown in text, shown
-    assert "873" not in text and "<form method=\"get\"" not in text
+    assert "873" not in text and '<form method="get"' not in text
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
 
 
@@ -70,7 +77,8 @@ def test_what_lets_in_more_is_said(client: FlaskClient, formed: FakeAgent) -> No
 def test_rest_answers_the_same(client: FlaskClient, formed: FakeAgent) -> None:
     told = client.get(f"{PREFIX}/api/firewall").get_json()
     assert {(rule["port"], rule["source"]) for rule in told["rules"]} == {
-        (port, source) for port in (80, 22, 5432, 5555) for source in ("192.168.254.2", "172.31.0.2")}  # fmt: skip
+        (port, source) for port in (80, 22, 5432, 5555) for source in ("192.168.254.2", "172.31.0.2")
+    }
     assert len(client.get(f"{PREFIX}/api/firewall?peer=10.0.0.9").get_json()["rules"]) == 4
 
 

@@ -29,11 +29,17 @@ PORTS = [
 @pytest.fixture
 def firmware(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flask]:
     monkeypatch.setattr(network, "read_ports", lambda: PORTS)
-    app = create_app({
-        "TESTING": True, "WTF_CSRF_ENABLED": False, "FIRMWARE_STATE_DIR": tmp_path, "FIRMWARE_NAME": "Gateway A",
-        "FIRMWARE_DEMO_DATE": "2026-05-31", "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}",
-        "HSMX_CLUSTER_STATE_DIR": str(tmp_path / "cluster"),
-    })
+    app = create_app(
+        {
+            "TESTING": True,
+            "WTF_CSRF_ENABLED": False,
+            "FIRMWARE_STATE_DIR": tmp_path,
+            "FIRMWARE_NAME": "Gateway A",
+            "FIRMWARE_DEMO_DATE": "2026-05-31",
+            "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}",
+            "HSMX_CLUSTER_STATE_DIR": str(tmp_path / "cluster"),
+        }
+    )
     yield app
     with app.app_context():
         db.engine.dispose()
@@ -104,8 +110,17 @@ def test_a_wrong_password_is_refused_and_says_so(firmware: Flask) -> None:
 
 
 @pytest.mark.parametrize(
-    "path", ["/vouchers", "/portal", "/network/settings", "/system/language", "/system/firewall",
-             "/system/firewall/1/delete", "/system/backup/now", "/network/cluster/failover"],
+    "path",
+    [
+        "/vouchers",
+        "/portal",
+        "/network/settings",
+        "/system/language",
+        "/system/firewall",
+        "/system/firewall/1/delete",
+        "/system/backup/now",
+        "/network/cluster/failover",
+    ],
 )
 def test_view_only_changes_nothing(viewer: FlaskClient, path: str) -> None:
     assert viewer.post(path, data={"count": 3, "hours": 24, "devices": 1}).status_code == 403
@@ -121,9 +136,10 @@ def test_view_only_sees_disabled_forms_and_no_backups(viewer: FlaskClient, admin
 def test_forms_refuse_a_request_without_the_token(firmware: Flask, admin: FlaskClient) -> None:
     firmware.config["WTF_CSRF_ENABLED"] = True
     assert admin.post("/system/backup/now").status_code == 400
-    assert "vouchers created" not in admin.post(
-        "/vouchers", data={"count": 3, "hours": 24, "devices": 1}, follow_redirects=True
-    ).text
+    assert (
+        "vouchers created"
+        not in admin.post("/vouchers", data={"count": 3, "hours": 24, "devices": 1}, follow_redirects=True).text
+    )
 
 
 def test_vouchers_are_created(admin: FlaskClient) -> None:
@@ -144,10 +160,16 @@ def test_impossible_vouchers_are_refused_and_nothing_typed_is_lost(admin: FlaskC
     assert ("typed" if "note" not in change else "xxx") in answer.text
 
 
-@pytest.mark.parametrize("rule", [
-    {"protocol": "tcp", "port": ""}, {"protocol": "tcp", "port": "70000"}, {"protocol": "icmp", "port": "80"},
-    {"protocol": "tcp", "port": "80", "source": "10.0.0.1/24"}, {"protocol": "gre", "port": "1"},
-])
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"protocol": "tcp", "port": ""},
+        {"protocol": "tcp", "port": "70000"},
+        {"protocol": "icmp", "port": "80"},
+        {"protocol": "tcp", "port": "80", "source": "10.0.0.1/24"},
+        {"protocol": "gre", "port": "1"},
+    ],
+)
 def test_impossible_firewall_rules_are_refused(admin: FlaskClient, rule: dict[str, str]) -> None:
     assert 'class="problem"' in admin.post("/system/firewall", data={"action": "allow", **rule}).text
 
@@ -162,10 +184,16 @@ def test_two_gateways_are_seeded_alike_but_for_what_is_their_own(tmp_path: Path)
     found = []
     for name in ("Gateway A", "Gateway B"):
         folder = tmp_path / name
-        app = create_app({
-            "TESTING": True, "WTF_CSRF_ENABLED": False, "FIRMWARE_STATE_DIR": folder, "FIRMWARE_NAME": name,
-            "FIRMWARE_DEMO_DATE": "2026-05-31", "SQLALCHEMY_DATABASE_URI": f"sqlite:///{folder / 'firmware.sqlite'}",
-        })
+        app = create_app(
+            {
+                "TESTING": True,
+                "WTF_CSRF_ENABLED": False,
+                "FIRMWARE_STATE_DIR": folder,
+                "FIRMWARE_NAME": name,
+                "FIRMWARE_DEMO_DATE": "2026-05-31",
+                "SQLALCHEMY_DATABASE_URI": f"sqlite:///{folder / 'firmware.sqlite'}",
+            }
+        )
         client = log_in(app, "admin")
         client.post("/system/backup/now")
         found.append(backup(client))
@@ -174,7 +202,8 @@ def test_two_gateways_are_seeded_alike_but_for_what_is_their_own(tmp_path: Path)
     one, other = found
     assert {name for name in one if one[name] != other[name]} == {"licence", "certificate", "interface", "port_address"}
     assert {row["kind"] for row, theirs in zip(one["interface"], other["interface"], strict=True) if row != theirs} == {
-        "wan"}
+        "wan"
+    }
 
 
 # What is shared
@@ -186,7 +215,14 @@ def test_what_the_firmware_shares(firmware: Flask) -> None:
     kinds = {table.name.removeprefix("public."): table.kind for table in found.tables}
     assert len(kinds) == len(db.metadata.tables) >= 14
     assert {name for name, kind in kinds.items() if kind == "local"} == {
-        "language", "licence", "performance", "certificate", "firewall_rule", "backup", "backup_settings"}
+        "language",
+        "licence",
+        "performance",
+        "certificate",
+        "firewall_rule",
+        "backup",
+        "backup_settings",
+    }
     assert [name for name, kind in kinds.items() if kind == "bulk"] == ["accounting"]
     assert {table.name: table.rows for table in found.tables if table.rows} == {"public.interface": "kind <> 'wan'"}
     assert all(table.declared for table in found.tables)
@@ -214,10 +250,11 @@ def test_what_the_cluster_settings_state_is_changed_there_only(admin: FlaskClien
     stated = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}
     network.write_whole(tmp_path / "cluster" / network.STATED_FILE, stated)
     text = admin.get("/network/settings").text
-    assert "Set on <a href=\"/network/cluster/#hsmx-interfaces\">" in text and ">10.0.0.3/24</textarea>" in text
+    assert 'Set on <a href="/network/cluster/#hsmx-interfaces">' in text and ">10.0.0.3/24</textarea>" in text
     admin.post("/network/settings", data={"addresses-lan0": "10.66.0.5/24", "addresses-sync0": "10.99.0.2/24"})
     assert json.loads((tmp_path / "network.json").read_text())["ports"] == {
-        "lan0": ["10.0.0.3/24"], "sync0": ["10.99.0.2/24"]
+        "lan0": ["10.0.0.3/24"],
+        "sync0": ["10.99.0.2/24"],
     }
     network.write_whole(tmp_path / "cluster" / network.STATED_FILE, {**stated, "in_cluster": False})
     admin.post("/network/settings", data={"addresses-lan0": "10.66.0.5/24", "addresses-sync0": "10.99.0.2/24"})
@@ -232,28 +269,32 @@ def test_saving_writes_the_file_for_the_daemon(
     text = admin.post("/network/settings", data=data, follow_redirects=True).text
     assert "is it running?" in text
     assert json.loads((tmp_path / "network.json").read_text()) == {
-        "revision": 1, "ports": {"lan0": ["10.0.0.5/24", "fd00::5/64"], "sync0": []}
+        "revision": 1,
+        "ports": {"lan0": ["10.0.0.5/24", "fd00::5/64"], "sync0": []},
     }
     network.write_whole(tmp_path / "network-result.json", {"revision": 1, "errors": [], "managed": []})
     assert "is it running?" not in admin.get("/network/settings").text
 
 
-@pytest.mark.parametrize(("typed", "problem"), [
-    ("10.0.0.5", "add the prefix length"),
-    ("lan", "add the prefix length"),
-    ("10.0.0.300/24", "not an address"),
-    ("10.0.0.0/24", "the network&#39;s own address"),
-    ("10.0.0.255/24", "broadcast"),
-    ("127.0.0.1/8", "loopback"),
-    ("224.0.0.1/24", "multicast"),
-    ("0.0.0.0/0", "unspecified"),
-    ("::/64", "unspecified"),
-    ("fe80::1/64", "link-local"),
-    ("250.0.0.1/24", "reserved"),
-    ("10.0.0.5/24 10.0.0.5/24", "entered twice"),
-    ("10.99.0.7/24", "the same network"),
-    (" ".join(f"10.0.0.{number}/24" for number in range(1, 11)), "At most 8"),
-])
+@pytest.mark.parametrize(
+    ("typed", "problem"),
+    [
+        ("10.0.0.5", "add the prefix length"),
+        ("lan", "add the prefix length"),
+        ("10.0.0.300/24", "not an address"),
+        ("10.0.0.0/24", "the network&#39;s own address"),
+        ("10.0.0.255/24", "broadcast"),
+        ("127.0.0.1/8", "loopback"),
+        ("224.0.0.1/24", "multicast"),
+        ("0.0.0.0/0", "unspecified"),
+        ("::/64", "unspecified"),
+        ("fe80::1/64", "link-local"),
+        ("250.0.0.1/24", "reserved"),
+        ("10.0.0.5/24 10.0.0.5/24", "entered twice"),
+        ("10.99.0.7/24", "the same network"),
+        (" ".join(f"10.0.0.{number}/24" for number in range(1, 11)), "At most 8"),
+    ],
+)
 def test_impossible_addresses_are_refused_and_nothing_typed_is_lost(
     admin: FlaskClient, tmp_path: Path, typed: str, problem: str
 ) -> None:

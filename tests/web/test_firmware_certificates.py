@@ -22,10 +22,16 @@ PAGE = "/system/certificates"
 
 @pytest.fixture
 def client(tmp_path: Path) -> Iterator[FlaskClient]:
-    app = create_app({
-        "TESTING": True, "WTF_CSRF_ENABLED": False, "FIRMWARE_STATE_DIR": tmp_path, "FIRMWARE_NAME": "Gateway A",
-        "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}", "FIRMWARE_HTTPS_PORT": 443,
-    })  # fmt: skip
+    app = create_app(
+        {
+            "TESTING": True,
+            "WTF_CSRF_ENABLED": False,
+            "FIRMWARE_STATE_DIR": tmp_path,
+            "FIRMWARE_NAME": "Gateway A",
+            "SQLALCHEMY_DATABASE_URI": f"sqlite:///{tmp_path / 'firmware.sqlite'}",
+            "FIRMWARE_HTTPS_PORT": 443,
+        }
+    )
     yield log_in(app, "admin")
     with app.app_context():
         db.engine.dispose()

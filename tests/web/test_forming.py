@@ -76,10 +76,17 @@ def test_create_check_only(client: Any, agent: FakeAgent) -> None:
 def test_join(client: Any, agent: FakeAgent) -> None:
     data = {**JOIN, "backup-port": "back0", "backup-address": "172.31.0.1/30", "address": " 192.168.254.2:8080 "}
     assert client.post(PREFIX + "/join", data=data).status_code == 303
-    assert agent.calls[-1] == ("join", {
-        "address": "192.168.254.2:8080", "code": CODE,
-        "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"},
-                 "backup": {"port": "back0", "address": "172.31.0.1/30"}}})
+    assert agent.calls[-1] == (
+        "join",
+        {
+            "address": "192.168.254.2:8080",
+            "code": CODE,
+            "ends": {
+                "sync": {"port": "sync0", "address": "192.168.254.1/30"},
+                "backup": {"port": "back0", "address": "172.31.0.1/30"},
+            },
+        },
+    )
     page = client.get(PREFIX + "/").text
     assert "joined the cluster of gateway-b" in page and "gateway-b is active" in page
 
@@ -116,13 +123,15 @@ def test_join_field_checks(client: Any, agent: FakeAgent, name: str, text: str, 
 def test_join_with_a_wrong_code(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, "code": "WRONG"})
     assert answer.status_code == 403
-    assert "The code is wrong or has expired." in answer.text[answer.text.index('id="code-messages"'):]
+    assert "The code is wrong or has expired." in answer.text[answer.text.index('id="code-messages"') :]
     assert value(answer.text, "sync-address") == "192.168.254.1/30"
 
 
 def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [Finding("clock", "The clocks differ by 9 s.", "Set them."),
-                      Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address")]
+    agent.findings = [
+        Finding("clock", "The clocks differ by 9 s.", "Set them."),
+        Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
+    ]
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 422 and "The clocks differ by 9 s." in answer.text
     assert "Not there." in messages(answer.text, "sync-address")
@@ -130,12 +139,21 @@ def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
 
 
 def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
-                      Finding("table_missing", "voucher does not exist.", "Migrate.")]
+    agent.findings = [
+        Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
+        Finding("table_missing", "voucher does not exist.", "Migrate."),
+    ]
     page = client.post(PREFIX + "/join", data=JOIN).text
     assert 0 < page.index("voucher does not exist.") < page.index("The clocks differ by 9 s.")
-    answer = client.post(PREFIX + "/api/join", headers={"X-HSMX-Cluster": "1"}, json={
-        "address": "192.168.254.2", "code": CODE, "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}})
+    answer = client.post(
+        PREFIX + "/api/join",
+        headers={"X-HSMX-Cluster": "1"},
+        json={
+            "address": "192.168.254.2",
+            "code": CODE,
+            "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}},
+        },
+    )
     told = answer.json["error"]
     assert told["message"].endswith("voucher does not exist.") and told["remedy"] == "Migrate."
     assert [one["key"] for one in told["findings"]] == ["table_missing", "clock_difference"]
@@ -149,8 +167,15 @@ def test_join_without_answer(client: Any, agent: FakeAgent) -> None:
 
 def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any, agent: FakeAgent) -> None:
     assert "Cancel joining" not in client.get(PREFIX + "/").text
-    agent.alarms = [{"key": "joining", "severity": "warning", "text": "The last answer is missing.", "remedy": "Wait.",
-                     "since_s": 3}]
+    agent.alarms = [
+        {
+            "key": "joining",
+            "severity": "warning",
+            "text": "The last answer is missing.",
+            "remedy": "Wait.",
+            "since_s": 3,
+        }
+    ]
     page = client.get(PREFIX + "/").text
     assert "The last answer is missing." in page and "Cancel joining" in page
     force = re.search(r'<input type="hidden" name="force" value="(\w+)">', page)

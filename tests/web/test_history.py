@@ -119,7 +119,13 @@ def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: p
         assert found["agent_error"]["code"] == "agent_unavailable" and own["versions"]["firmware"] == "5.2.03"
         assert own["journal"]["systemd"] == ["It failed: [redacted], [redacted], [redacted]"]
         assert [one["part"] for one in found["missing"]] == [
-            "everything", "status", "settings", "configuration", "events", "graphs"]
+            "everything",
+            "status",
+            "settings",
+            "configuration",
+            "events",
+            "graphs",
+        ]
 
 
 def test_the_support_file_asks_the_host_for_its_version(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,8 +171,14 @@ def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp
 
 def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/events").text
-    for told in ("Event 120", "10.0.0.100 silent on lan0", "before=71", "Became active", "Alarm: no heartbeats",
-                 "Of a later version"):
+    for told in (
+        "Event 120",
+        "10.0.0.100 silent on lan0",
+        "before=71",
+        "Became active",
+        "Alarm: no heartbeats",
+        "Of a later version",
+    ):
         assert told in page
     assert "alarm_path" not in page and "of_a_later_version" not in page
     assert "Event 70" in client.get(PREFIX + "/events?before=71").text
@@ -176,7 +188,14 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
 def test_short_times_are_written_in_one_way() -> None:
     assert text.milliseconds is rehearsal_text.milliseconds is status_text.milliseconds
     assert [text.milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
-        "–", "0.3 ms", "3 ms", "45 ms", "1.0 s", "2.1 s", "1 min 5 s"]
+        "–",
+        "0.3 ms",
+        "3 ms",
+        "45 ms",
+        "1.0 s",
+        "2.1 s",
+        "1 min 5 s",
+    ]
 
 
 def test_every_kind_of_event_has_a_title() -> None:

@@ -72,8 +72,12 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
     app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path), HSMX_CLUSTER_BASE_TEMPLATE="babel.html")
     app.jinja_options = {}  # Babel has templates compiled differently
     with_babel(app)
-    app.jinja_loader = DictLoader({"babel.html": """{{ _("Log out") }}, {{ ngettext("%(num)d guest",
-        "%(num)d guests", 2) }}{% block head %}{% endblock %}{% block content %}{% endblock %}"""})
+    app.jinja_loader = DictLoader(
+        {
+            "babel.html": """{{ _("Log out") }}, {{ ngettext("%(num)d guest",
+        "%(num)d guests", 2) }}{% block head %}{% endblock %}{% block content %}{% endblock %}"""
+        }
+    )
     for language, text in (("de", "Abmelden, 2 Gäste"), ("en", "Log out, 2 guests")):
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
 
@@ -81,8 +85,12 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
 def test_the_hosts_layout_keeps_its_own_names(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="own.html")
     app.context_processor(lambda: {"moment": {"include_moment": lambda: "moment.js"}, "language": "sv", "number": 7})
-    app.jinja_loader = DictLoader({"own.html": """{{ moment.include_moment() }} {{ language }} {{ number }}
-        {% block head %}{% endblock %}{% block content %}{% endblock %}"""})
+    app.jinja_loader = DictLoader(
+        {
+            "own.html": """{{ moment.include_moment() }} {{ language }} {{ number }}
+        {% block head %}{% endblock %}{% block content %}{% endblock %}"""
+        }
+    )
     assert app.test_client().get(f"{PREFIX}/").text.startswith("moment.js sv 7")
 
 
@@ -102,8 +110,9 @@ def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed,
     app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path))
     app.jinja_options = {}
     with_babel(app)
-    page, rest = (app.test_client().get(PREFIX + path, headers={"Accept-Language": "de"})
-                  for path in ("/", "/api/status"))
+    page, rest = (
+        app.test_client().get(PREFIX + path, headers={"Accept-Language": "de"}) for path in ("/", "/api/status")
+    )
     assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text and "Bitte einstecken." in page.text
     assert rest.json["alarms"] == formed.alarms and "sentences" not in rest.json
 
@@ -112,8 +121,13 @@ def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
     from flask_security import Security, SQLAlchemyUserDatastore, current_user
     from flask_security.models import fsqla_v3
 
-    app = make_app(TESTING=False, SQLALCHEMY_DATABASE_URI="sqlite://", SECURITY_PASSWORD_SALT="salt",
-                   SECURITY_PASSWORD_HASH="pbkdf2_sha512", permission=lambda action: current_user.is_authenticated)
+    app = make_app(
+        TESTING=False,
+        SQLALCHEMY_DATABASE_URI="sqlite://",
+        SECURITY_PASSWORD_SALT="salt",
+        SECURITY_PASSWORD_HASH="pbkdf2_sha512",
+        permission=lambda action: current_user.is_authenticated,
+    )
     db = SQLAlchemy(app)
     fsqla_v3.FsModels.set_db_info(db)
 
@@ -163,9 +177,14 @@ def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, p
 def test_talisman(embed: Any, formed: FakeAgent) -> None:
     from flask_talisman import Talisman
 
-    app, _ = embed(lambda app: Talisman(
-        app, content_security_policy={"default-src": "'self'", "script-src": "'strict-dynamic'"},
-        content_security_policy_nonce_in=["script-src"]), TRUSTED_HOSTS=["localhost"])
+    app, _ = embed(
+        lambda app: Talisman(
+            app,
+            content_security_policy={"default-src": "'self'", "script-src": "'strict-dynamic'"},
+            content_security_policy_nonce_in=["script-src"],
+        ),
+        TRUSTED_HOSTS=["localhost"],
+    )
     assert answers_the_peer(app)
     assert app.test_client().get(f"{PREFIX}/").status_code == 302
     page = app.test_client().get(f"https://localhost{PREFIX}/")
@@ -179,7 +198,8 @@ def test_limiter(embed: Any, formed: FakeAgent, limits: str) -> None:
     from flask_limiter.util import get_remote_address
 
     app, limiter = embed(
-        lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]}))
+        lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]})
+    )
     client = app.test_client()
     assert all(answers_the_peer(app) for _ in range(3))
     assert [client.get(f"{PREFIX}/status.json").status_code for _ in range(2)] == [200, 429]

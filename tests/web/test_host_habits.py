@@ -29,10 +29,13 @@ from .test_hosts import answers_the_peer
 from .test_refusal import raise_, refused
 
 READERS = {
-    "data": lambda: request.data, "get_data": lambda: request.get_data(), "form": lambda: request.form,
-    "uncached": lambda: request.get_data(cache=False), "stream": lambda: request.stream.read(),
+    "data": lambda: request.data,
+    "get_data": lambda: request.get_data(),
+    "form": lambda: request.form,
+    "uncached": lambda: request.get_data(cache=False),
+    "stream": lambda: request.stream.read(),
     "json": lambda: request.get_json(force=True, silent=True),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("how", READERS)
@@ -61,8 +64,12 @@ def test_a_reading_host_with_a_name_and_a_limit(make_app: Any, agent: FakeAgent)
 
 @pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
 def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
-    answer = client.post(f"{PREFIX}/api/leave", json={"force": True}, headers=HEADERS,
-                         environ_overrides={"wsgi.input": BytesIO(), **server})
+    answer = client.post(
+        f"{PREFIX}/api/leave",
+        json={"force": True},
+        headers=HEADERS,
+        environ_overrides={"wsgi.input": BytesIO(), **server},
+    )
     assert answer.status_code == 400 and "middleware" in answer.json["error"]["remedy"] and not formed.calls
 
 
@@ -70,8 +77,11 @@ def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server:
 def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, status: int) -> None:
     sent = BytesIO(bytes(size))
     answer = client.post(
-        f"{PREFIX}/peer", content_type="application/octet-stream", headers={"Transfer-Encoding": "chunked"},
-        environ_overrides={"wsgi.input": sent, "wsgi.input_terminated": True})
+        f"{PREFIX}/peer",
+        content_type="application/octet-stream",
+        headers={"Transfer-Encoding": "chunked"},
+        environ_overrides={"wsgi.input": sent, "wsgi.input_terminated": True},
+    )
     assert (answer.status_code, sent.tell()) == (status, min(size, MAX_MESSAGE + 1))
 
 

@@ -30,16 +30,21 @@ URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 def answers_the_peer(app: Flask) -> bool:
     """Tell whether the other gateway is answered, which asks for an address."""
     answer = app.test_client().post(
-        f"{PREFIX}/peer", data=b"x" * 2000, content_type="application/octet-stream", base_url="http://192.168.254.1")
+        f"{PREFIX}/peer", data=b"x" * 2000, content_type="application/octet-stream", base_url="http://192.168.254.1"
+    )
     return (answer.status_code, answer.data) == (200, b"answer to " + b"x" * 2000)
 
 
-@pytest.mark.parametrize("config", [
-    {"TRUSTED_HOSTS": ["firmware.example", ".example.com"]},
-    {"SERVER_NAME": "firmware.example:8443", "PREFERRED_URL_SCHEME": "https"},
-    {"SESSION_COOKIE_DOMAIN": "example.com", "SESSION_COOKIE_SECURE": True, "SESSION_COOKIE_PATH": "/firmware"},
-    {"MAX_CONTENT_LENGTH": 1000, "MAX_FORM_MEMORY_SIZE": 100},
-], ids=lambda config: next(iter(config)))  # fmt: skip
+@pytest.mark.parametrize(
+    "config",
+    [
+        {"TRUSTED_HOSTS": ["firmware.example", ".example.com"]},
+        {"SERVER_NAME": "firmware.example:8443", "PREFERRED_URL_SCHEME": "https"},
+        {"SESSION_COOKIE_DOMAIN": "example.com", "SESSION_COOKIE_SECURE": True, "SESSION_COOKIE_PATH": "/firmware"},
+        {"MAX_CONTENT_LENGTH": 1000, "MAX_FORM_MEMORY_SIZE": 100},
+    ],
+    ids=lambda config: next(iter(config)),
+)
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
 def test_configuration(make_app: Any, agent: FakeAgent, config: dict[str, Any]) -> None:
     app = make_app(**config)
@@ -86,9 +91,14 @@ def test_the_only_database_is_a_bind(make_app: Any) -> None:
         assert "voucher" in agent_config().scope
 
 
-@pytest.mark.parametrize(("info", "blocking"), [
-    ({"cluster": "shared"}, [True]), ({}, [False]), ({"cluster": "local"}, []),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("info", "blocking"),
+    [
+        ({"cluster": "shared"}, [True]),
+        ({}, [False]),
+        ({"cluster": "local"}, []),
+    ],
+)
 def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
     app, db = with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
     db.metadatas["radius"].tables["voucher"].info.update(info)
@@ -139,11 +149,15 @@ def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
     assert "SQLALCHEMY_BINDS names several databases" in done.output and "Set HSMX_CLUSTER_DATABASE_URL" in done.output
 
 
-@pytest.mark.parametrize(("text", "told"), [
-    ("import no_such_module", "No module named 'no_such_module' ({file}, line 1)"),
-    ("import os\napp = os.environ['FIRMWARE_KEY']", "KeyError: 'FIRMWARE_KEY' ({file}, line 2)"),
-    ("app = =", "SyntaxError: invalid syntax"),
-], ids=["import", "variable", "syntax"])  # fmt: skip
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("import no_such_module", "No module named 'no_such_module' ({file}, line 1)"),
+        ("import os\napp = os.environ['FIRMWARE_KEY']", "KeyError: 'FIRMWARE_KEY' ({file}, line 2)"),
+        ("app = =", "SyntaxError: invalid syntax"),
+    ],
+    ids=["import", "variable", "syntax"],
+)
 def test_an_app_that_cannot_be_loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, told: str) -> None:
     file = tmp_path / "broken_firmware.py"
     file.write_text(text)
@@ -174,9 +188,7 @@ def test_a_version_that_cannot_be_had(make_app: Any) -> None:
         agent_config()
 
 
-def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(
-    make_app: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "execve", lambda *_: None)
     before = signal.signal(signal.SIGUSR1, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR2})

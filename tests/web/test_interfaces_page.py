@@ -32,8 +32,14 @@ def formed(formed: FakeAgent) -> FakeAgent:
 
 def sent(**changes: str) -> dict[str, str]:
     """Return what the page sends with lan0 as it is, and wan0 as given."""
-    rows = {"interfaces-0-port": "lan0", "interfaces-0-mine": "10.0.0.1/24", "interfaces-0-other": "",
-            "interfaces-1-port": "wan0", "interfaces-1-mine": MINE, "interfaces-1-other": ""}
+    rows = {
+        "interfaces-0-port": "lan0",
+        "interfaces-0-mine": "10.0.0.1/24",
+        "interfaces-0-other": "",
+        "interfaces-1-port": "wan0",
+        "interfaces-1-mine": MINE,
+        "interfaces-1-other": "",
+    }
     return {**GOOD, **rows, **{name.replace("__", "-"): text for name, text in changes.items()}}
 
 
@@ -48,7 +54,7 @@ def entries(agent: FakeAgent) -> Any:
 
 def notes(page: str) -> list[str]:
     """Return what became of fetching, or of reading back."""
-    section = page[page.index('id="hsmx-interfaces"'):]
+    section = page[page.index('id="hsmx-interfaces"') :]
     section = section[: section.index("</section>")]
     found = re.findall(r'<p class="hsmx-note[^>]*>.*?</p>|<li class="hsmx-[a-z]+">.*?</li>', section, re.S)
     return [" ".join(unescape(re.sub(r"<[^>]+>", " ", one)).split()) for one in found]
@@ -85,8 +91,10 @@ def test_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -
     assert answer.status_code == 303 and answer.location == PREFIX + "/?read_back=1#hsmx-interfaces"
     assert entries(formed) == [WAN], "lan0, as it was shown, stays the gateways' own business"
     page = client.get(answer.location).text
-    assert notes(page) == ["✓ wan0: gateway-a has 203.0.113.2/29, 2001:db8:9::2/64.",
-                           "✓ wan0: gateway-b has 203.0.113.3/29, 2001:db8:9::3/64."]
+    assert notes(page) == [
+        "✓ wan0: gateway-a has 203.0.113.2/29, 2001:db8:9::2/64.",
+        "✓ wan0: gateway-b has 203.0.113.3/29, 2001:db8:9::3/64.",
+    ]
     assert value(page, "interfaces-1-other") == OTHER
     answer = save(client, interfaces__1__other=OTHER, base_revision="2", heartbeat_ms="200")
     assert answer.location == PREFIX + "/?tab=settings"
@@ -95,8 +103,9 @@ def test_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -
 def test_after_saving_the_page_says_what_the_other_kernel_really_has(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[-1]["addresses"] = ["203.0.113.6/29"]
     page = client.get(save(client, interfaces__1__other="203.0.113.3/29").location).text
-    assert notes(page)[1] == ("✕ wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing; "
-                              "203.0.113.6/29 is not in these settings.")
+    assert notes(page)[1] == (
+        "✕ wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing; 203.0.113.6/29 is not in these settings."
+    )
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     page = client.get(PREFIX + "/?read_back=1").text
     assert notes(page)[0] == "! gateway-b does not answer. Check the cable."
@@ -122,19 +131,30 @@ def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: Fa
     assert value(answer.text, "interfaces-1-mine") == MINE and value(answer.text, "interfaces-1-other") == OTHER
 
 
-@pytest.mark.parametrize(("changes", "field", "words"), [
-    ({"interfaces__1__other": "203.0.113.2/29"}, "interfaces-1-other", "203.0.113.2 is in use: gateway-a has it"),
-    ({"interfaces__1__other": "10.0.0.100/24"}, "interfaces-1-other", "is a virtual IP"),
-    ({"interfaces__1__other": "203.0.113.9/29"}, "interfaces-1-other", "in different subnets"),
-    ({"interfaces__1__other": "203.0.113.7/29"}, "interfaces-1-other", "the broadcast address"),
-    ({"interfaces__1__other": "203.0.113.0/29"}, "interfaces-1-other", "the address of its network"),
-    ({"interfaces__1__other": "224.0.0.9/24"}, "interfaces-1-other", "a multicast address"),
-    ({"interfaces__1__other": "127.0.0.9/8"}, "interfaces-1-other", "a loopback address"),
-    ({"interfaces__1__other": "203.0.113.3"}, "interfaces-1-other", "Add the prefix length"),
-    ({"interfaces__1__other": "203.0.113.3/29\nnonsense"}, "interfaces-1-other", "nonsense: This is not an IP address"),
-    ({"interfaces__1__other": "1.2.3.4/8 " * 9}, "interfaces-1-other", "At most 8 addresses"),
-    ({"interfaces__1__mine": "10.0.0.9/16", "interfaces__1__apart": "y"}, "interfaces-1-mine", "the wrong interface"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("changes", "field", "words"),
+    [
+        ({"interfaces__1__other": "203.0.113.2/29"}, "interfaces-1-other", "203.0.113.2 is in use: gateway-a has it"),
+        ({"interfaces__1__other": "10.0.0.100/24"}, "interfaces-1-other", "is a virtual IP"),
+        ({"interfaces__1__other": "203.0.113.9/29"}, "interfaces-1-other", "in different subnets"),
+        ({"interfaces__1__other": "203.0.113.7/29"}, "interfaces-1-other", "the broadcast address"),
+        ({"interfaces__1__other": "203.0.113.0/29"}, "interfaces-1-other", "the address of its network"),
+        ({"interfaces__1__other": "224.0.0.9/24"}, "interfaces-1-other", "a multicast address"),
+        ({"interfaces__1__other": "127.0.0.9/8"}, "interfaces-1-other", "a loopback address"),
+        ({"interfaces__1__other": "203.0.113.3"}, "interfaces-1-other", "Add the prefix length"),
+        (
+            {"interfaces__1__other": "203.0.113.3/29\nnonsense"},
+            "interfaces-1-other",
+            "nonsense: This is not an IP address",
+        ),
+        ({"interfaces__1__other": "1.2.3.4/8 " * 9}, "interfaces-1-other", "At most 8 addresses"),
+        (
+            {"interfaces__1__mine": "10.0.0.9/16", "interfaces__1__apart": "y"},
+            "interfaces-1-mine",
+            "the wrong interface",
+        ),
+    ],
+)
 def test_what_is_wrong_is_said_beside_its_field_and_nothing_is_lost(
     client: Any, formed: FakeAgent, changes: dict[str, str], field: str, words: str
 ) -> None:
@@ -195,8 +215,13 @@ def test_more_ports_than_the_page_has_room_for(client: Any, formed: FakeAgent) -
 def test_the_icon_fills_identical_names_and_tells_of_the_others(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports += [port("eth7", "192.0.2.9/24")]
     formed.ports += [port("dmz0", "192.0.2.1/29")]
-    answer = save(client, action="fetch_interfaces", vip0__address="half typed", interfaces__2__port="dmz0",
-                  interfaces__2__mine="192.0.2.1/29")
+    answer = save(
+        client,
+        action="fetch_interfaces",
+        vip0__address="half typed",
+        interfaces__2__port="dmz0",
+        interfaces__2__mine="192.0.2.1/29",
+    )
     assert answer.status_code == 200 and entries(formed) == []
     assert value(answer.text, "interfaces-0-other") == "10.0.0.2/24"
     assert value(answer.text, "interfaces-1-other") == OTHER
@@ -210,8 +235,9 @@ def test_the_icon_fills_identical_names_and_tells_of_the_others(client: Any, for
 
 
 def test_the_icon_replaces_nothing_that_was_typed(client: Any, formed: FakeAgent) -> None:
-    answer = save(client, action="fetch_interfaces", interfaces__0__other="10.0.0.2/24",
-                  interfaces__1__other="203.0.113.4/29")
+    answer = save(
+        client, action="fetch_interfaces", interfaces__0__other="10.0.0.2/24", interfaces__1__other="203.0.113.4/29"
+    )
     assert value(answer.text, "interfaces-1-other") == "203.0.113.4/29"
     assert notes(answer.text)[:2] == [
         "✓ lan0: the other gateway has these addresses.",
@@ -262,8 +288,13 @@ def test_who_may_only_look_changes_nothing(make_app: Any, formed: FakeAgent) -> 
 def test_rest_tells_of_rows_kernels_and_what_fetching_would_fill_in(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     told = client.get(PREFIX + "/api/interfaces").json
-    assert told["interfaces"][1] == {"port": "wan0", "mine": MINE.split(), "other": OTHER.split(), "apart": False,
-                                     "stated": True}
+    assert told["interfaces"][1] == {
+        "port": "wan0",
+        "mine": MINE.split(),
+        "other": OTHER.split(),
+        "apart": False,
+        "stated": True,
+    }
     assert [one["ok"] for one in told["read_back"]] == [True, True] and told["unanswered"] is None
     assert told["fetched"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
     assert told["unmatched"] == ["backup1 is only on the other gateway, or has no address here."]
@@ -279,8 +310,9 @@ def test_rest_outside_of_a_cluster(client: Any, agent: FakeAgent) -> None:
 
 def test_rest_sets_them_as_any_setting(client: Any, formed: FakeAgent) -> None:
     wanted = {**copy.deepcopy(formed.settings or {}), "interfaces": [WAN]}
-    answer = client.post(PREFIX + "/api/settings", json={"settings": wanted, "base_revision": 1},
-                         headers={"X-HSMX-Cluster": "1"})
+    answer = client.post(
+        PREFIX + "/api/settings", json={"settings": wanted, "base_revision": 1}, headers={"X-HSMX-Cluster": "1"}
+    )
     assert answer.status_code == 200 and entries(formed) == [WAN]
 
 
@@ -305,10 +337,16 @@ def test_the_tick_beside_a_port_stays_until_it_is_taken_away(app: Flask, formed:
         assert [one["apart"] for one in entries(formed)] == [apart]
 
 
-@pytest.mark.parametrize("arguments", [
-    ("wan0", "gateway-c", "203.0.113.3/29"), ("wan0", "gateway-b", "203.0.113.2/29"), ("wan0", "gateway-b", "nonsense"),
-    ("sync0", "gateway-b", "192.168.254.9/30"), ("<wan>", "gateway-b", "203.0.113.3/29"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ("wan0", "gateway-c", "203.0.113.3/29"),
+        ("wan0", "gateway-b", "203.0.113.2/29"),
+        ("wan0", "gateway-b", "nonsense"),
+        ("sync0", "gateway-b", "192.168.254.9/30"),
+        ("<wan>", "gateway-b", "203.0.113.3/29"),
+    ],
+)
 def test_the_command_line_refuses_nonsense(app: Flask, formed: FakeAgent, arguments: tuple[str, ...]) -> None:
     result = run(app, "network", "set-interface", *arguments, "--json")
     assert result.exit_code == 1 and "error" in json.loads(result.stdout) and entries(formed) == []

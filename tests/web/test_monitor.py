@@ -23,8 +23,9 @@ LINE = re.compile(r'hsmx_cluster_[a-z_]+(\{([a-z]+="([^"\\\n]|\\.)*",?)+\})? -?[
 def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: FakeAgent) -> None:
     formed.data = data_status()
     formed.alarms = [{"key": 'odd"\n\\', "severity": "critical", "text": "x", "remedy": "", "since_s": 1.0}]
-    formed.notify = [{"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0,
-                      "speaks": True}]  # fmt: skip
+    formed.notify = [
+        {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
+    ]
     (seen,) = (one.certificate for one in formed.renewing.facts.values() if one.name == "gateway-a")
     ends = seen.not_after if seen else 0
     answer = client.get(f"{PREFIX}/metrics")
@@ -34,13 +35,18 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
     types = [line.split()[2] for line in lines if line.startswith("# TYPE")]
     assert len(types) == len(set(types))
     for line in (
-        'hsmx_cluster_role{role="active"} 1', 'hsmx_cluster_role{role="passive"} 0', "hsmx_cluster_takeovers_total 3",
-        'hsmx_cluster_path_up{path="sync"} 1', 'hsmx_cluster_path_rtt_seconds{path="sync"} 0.00031',
-        'hsmx_cluster_alarms{severity="critical"} 1', 'hsmx_cluster_notifications_waiting{target="night"} 2',
+        'hsmx_cluster_role{role="active"} 1',
+        'hsmx_cluster_role{role="passive"} 0',
+        "hsmx_cluster_takeovers_total 3",
+        'hsmx_cluster_path_up{path="sync"} 1',
+        'hsmx_cluster_path_rtt_seconds{path="sync"} 0.00031',
+        'hsmx_cluster_alarms{severity="critical"} 1',
+        'hsmx_cluster_notifications_waiting{target="night"} 2',
         f'hsmx_cluster_certificate_expires_timestamp_seconds{{gateway="gateway-a"}} {ends}',
-        'hsmx_cluster_job_last_run_seconds{job="heartbeat"} 0.1', "hsmx_cluster_ready 0",
+        'hsmx_cluster_job_last_run_seconds{job="heartbeat"} 0.1',
+        "hsmx_cluster_ready 0",
         'hsmx_cluster_alarm{key="odd\\"\\n\\\\",severity="critical"} 1',
-    ):  # fmt: skip
+    ):
         assert line in lines, line
 
 

@@ -51,7 +51,8 @@ def test_router_advertisements(app: Flask, formed: FakeAgent) -> None:
     row = {"address": "2001:db8:20::1/64", "port": "lan0", "name": ""}
     assert held(formed)["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
     assert run(app, "list").stdout.splitlines()[1].strip() == (
-        "router advertisements: guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago")
+        "router advertisements: guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago"
+    )
     assert json.loads(run(app, "list", "--json").stdout)["entries"][0]["advertise"] == "slaac"
     assert run(app, "advertise", "2001:db8:20::1", "stateless-dhcp").exit_code == 0
     assert held(formed)["networks"] == [{**row, "advertise": "stateless-dhcp"}]

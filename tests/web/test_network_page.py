@@ -36,14 +36,30 @@ def fill(agent: FakeAgent, count: int) -> None:
 @pytest.mark.parametrize(
     ("kind", "typed", "key", "row"),
     [
-        ("network", {"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}, "networks",
-         {"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}),
-        ("alias", {"address": " 10.0.0.7 ", "port": "lan0", "note": "printers"}, "aliases",
-         {"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}),
-        ("list", {"lines": "10.0.0.7 printers\r\n# no\r\n", "port": "lan0"}, "aliases",
-         {"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}),
-        ("route", {"destination": "10.77.0.0/16", "via": "10.0.0.9"}, "routes",
-         {"destination": "10.77.0.0/16", "via": "10.0.0.9", "port": None}),
+        (
+            "network",
+            {"address": "10.20.0.1/16", "port": "lan0", "name": "guests"},
+            "networks",
+            {"address": "10.20.0.1/16", "port": "lan0", "name": "guests"},
+        ),
+        (
+            "alias",
+            {"address": " 10.0.0.7 ", "port": "lan0", "note": "printers"},
+            "aliases",
+            {"address": "10.0.0.7/32", "port": "lan0", "note": "printers"},
+        ),
+        (
+            "list",
+            {"lines": "10.0.0.7 printers\r\n# no\r\n", "port": "lan0"},
+            "aliases",
+            {"address": "10.0.0.7/32", "port": "lan0", "note": "printers"},
+        ),
+        (
+            "route",
+            {"destination": "10.77.0.0/16", "via": "10.0.0.9"},
+            "routes",
+            {"destination": "10.77.0.0/16", "via": "10.0.0.9", "port": None},
+        ),
     ],
 )
 def test_one_is_added_and_shown(
@@ -66,13 +82,16 @@ def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient,
         assert client.get(PAGE, query_string={"page": wrong}).status_code == 200
     found = client.get(f"{PAGE}?filter=ROOM+<77>").text
     assert found.count('name="names"') == 1 and "10.50.0.78/32" in found
-    assert "No entry matches" in client.get(PAGE, query_string={"filter": "\"><script>" + "x" * 5000}).text
+    assert "No entry matches" in client.get(PAGE, query_string={"filter": '"><script>' + "x" * 5000}).text
 
 
 @pytest.mark.parametrize(
     ("kind", "typed", "field"),
-    [("alias", {"address": "10.0.0.7"}, "alias-address"), ("list", {"lines": "10.0.0.6\n10.0.0.7"}, "list-lines"),
-     ("network", {"address": "10.20.0.1/16"}, "network-address")],
+    [
+        ("alias", {"address": "10.0.0.7"}, "alias-address"),
+        ("list", {"lines": "10.0.0.6\n10.0.0.7"}, "list-lines"),
+        ("network", {"address": "10.20.0.1/16"}, "network-address"),
+    ],
 )
 def test_an_address_that_another_machine_has_is_told_beside_its_row(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], field: str
@@ -81,7 +100,7 @@ def test_an_address_that_another_machine_has_is_told_beside_its_row(
     formed.findings = [Finding("address_in_use", "Another machine (02:66) answers for it.", "Choose another.", where)]
     answer = add(client, kind, port="lan0", **typed)
     assert answer.status_code == 422 and answer.text.count("Another machine (02:66) answers for it.") == 1
-    beside = answer.text[answer.text.index(f'name="{field}"'):]
+    beside = answer.text[answer.text.index(f'name="{field}"') :]
     assert "Another machine" in beside[: beside.index('class="hsmx-field"')]
 
 
@@ -176,11 +195,21 @@ def test_the_settings_page_does_not_lose_them(client: FlaskClient, formed: FakeA
     page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
     data = {
-        "base_revision": "1", "enabled": "y", "vip0-address": "10.0.0.100/24", "vip0-port": "lan0",
-        "sync-mine-port": "sync0", "sync-mine-address": "192.168.254.1/30",
-        "sync-other-port": "sync0", "sync-other-address": "192.168.254.2/30",
-        "heartbeat_ms": "200", "ping_pongs": "5", "lease_s": "2", "boot_hold_s": "3", "announce_refresh_s": "100",
-        "stale_wait_s": "60", "action": "save",
+        "base_revision": "1",
+        "enabled": "y",
+        "vip0-address": "10.0.0.100/24",
+        "vip0-port": "lan0",
+        "sync-mine-port": "sync0",
+        "sync-mine-address": "192.168.254.1/30",
+        "sync-other-port": "sync0",
+        "sync-other-address": "192.168.254.2/30",
+        "heartbeat_ms": "200",
+        "ping_pongs": "5",
+        "lease_s": "2",
+        "boot_hold_s": "3",
+        "announce_refresh_s": "100",
+        "stale_wait_s": "60",
+        "action": "save",
     }
     answer = client.post(f"{PREFIX}/", data=data)
     assert answer.status_code == 303, answer.text
@@ -228,7 +257,10 @@ def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent
     answer = change(client, "alias", "10.50.0.2", address="10.50.0.9", port="lan0", note="office")
     assert answer.status_code == 303 and answer.location == PAGE
     assert [(one["address"], one["note"]) for one in held(formed)["aliases"]] == [
-        ("10.50.0.1/32", "room <0>"), ("10.50.0.9/32", "office"), ("10.50.0.3/32", "room <2>")]
+        ("10.50.0.1/32", "room <0>"),
+        ("10.50.0.9/32", "office"),
+        ("10.50.0.3/32", "room <2>"),
+    ]
     assert change(client, "alias", "10.50.0.9", 1, address="10.50.0.8", port="lan0").status_code == 409
     assert change(client, "alias", "10.50.0.2", 2, address="10.50.0.8", port="lan0").status_code == 409, "it is gone"
     assert client.get(f"{PAGE}/alias/10.50.0.2").status_code == 409

@@ -17,13 +17,39 @@ from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
 PAGE = f"{PREFIX}/notifications"
-TYPED = {"name": "night", "address": "mail.example.com", "security": "tls", "user": "gateway", "password": "geheim",
-         "sender": "g@example.com", "recipients": "a@example.com, b@example.com", "least": "critical",
-         "repeat_min": "30", "remind_h": "24", "enabled": "y"}  # fmt: skip
-ROW = Target("night", "mail", "mail.example.com", "gateway", "", "tls", "g@example.com",
-             ("a@example.com", "b@example.com"), least="critical").as_dict()  # fmt: skip
-STANDING = {"name": "night", "waiting": 0, "failures": 0, "error": "", "delivered_s": 5.0, "next_s": None,
-            "speaks": True}  # fmt: skip
+TYPED = {
+    "name": "night",
+    "address": "mail.example.com",
+    "security": "tls",
+    "user": "gateway",
+    "password": "geheim",
+    "sender": "g@example.com",
+    "recipients": "a@example.com, b@example.com",
+    "least": "critical",
+    "repeat_min": "30",
+    "remind_h": "24",
+    "enabled": "y",
+}
+ROW = Target(
+    "night",
+    "mail",
+    "mail.example.com",
+    "gateway",
+    "",
+    "tls",
+    "g@example.com",
+    ("a@example.com", "b@example.com"),
+    least="critical",
+).as_dict()
+STANDING = {
+    "name": "night",
+    "waiting": 0,
+    "failures": 0,
+    "error": "",
+    "delivered_s": 5.0,
+    "next_s": None,
+    "speaks": True,
+}
 
 
 def send(client: FlaskClient, path: str, revision: int = 1, **typed: str) -> Any:

@@ -77,9 +77,10 @@ def document(client: Any, agent: FakeAgent) -> Json:
 def test_every_route_is_in_it_and_nothing_else(app: Flask, document: Json) -> None:
     rules = {
         (rule.rule.removeprefix(f"{PREFIX}/api").replace("<int:row_id>", "{row_id}"), method)
-        for rule in app.url_map.iter_rules() if rule.rule.startswith(f"{PREFIX}/api")
+        for rule in app.url_map.iter_rules()
+        if rule.rule.startswith(f"{PREFIX}/api")
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
-    }  # fmt: skip
+    }
     told = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
     assert told == rules == {(f"/{path}", method) for path, method in api.OPERATIONS}
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
@@ -111,12 +112,17 @@ def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None
     for name, schema in body["properties"].items():
         lowest, highest, longest = schema.get("minimum"), schema.get("maximum"), schema.get("maxLength")
         for value, fits in (
-            (lowest, True), (highest, True), (lowest is not None and lowest - 1, False),
-            (highest is not None and highest + 1, False), ("a" * (longest or 0), True),
+            (lowest, True),
+            (highest, True),
+            (lowest is not None and lowest - 1, False),
+            (highest is not None and highest + 1, False),
+            ("a" * (longest or 0), True),
             ("a" * ((longest or 0) + 1), False),
-        ):  # fmt: skip
-            if value not in (None, False) and isinstance(value, int) == (lowest is not None) and (
-                longest is not None or not isinstance(value, str)
+        ):
+            if (
+                value not in (None, False)
+                and isinstance(value, int) == (lowest is not None)
+                and (longest is not None or not isinstance(value, str))
             ):
                 assert table[name].fits(value) is fits, (name, value)
         for value in schema.get("enum", ()):
@@ -129,25 +135,47 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
     agent.phase = "holding"
     ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
     told: list[tuple[str, Json | None]] = [
-        ("take-over", {"by": "night manager"}), ("agent/restart", {"within_s": 20}),
+        ("take-over", {"by": "night manager"}),
+        ("agent/restart", {"within_s": 20}),
         *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
         ("data/quarantine/1", None),
         ("preflight", {"settings": cluster_settings()}),
         ("settings", {"settings": cluster_settings(), "base_revision": 1}),
         ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
-        ("failover", {}), ("failover", {}), ("maintenance", {"on": True}), ("maintenance", {"on": False}),
-        ("renewal/begin", {"kind": "certificate"}), ("renewal/look", {}), ("renewal/end", {}),
-        ("rehearsal/allow", {"day": "tuesday", "time": "04:00", "zone": "UTC"}), ("rehearsal/disallow", {}),
-        ("revisions/restore", {"revision": 1}), ("settings/revert", {}), ("settings/confirm", {}),
-        ("rehearsal/begin", {}), ("rehearsal/stop", {}), ("rehearsal/dismiss", {}),
-        ("data/verify", {}), ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
-        ("data/quarantine/sweep-stop", {}), ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),
-        ("data/quarantine/discard", {"ids": [1]}), ("data/aside/delete", {"name": "hsmx_cluster_aside"}),
-        ("files/sync", {}), ("files/allow-deletions", {"tree": "portal"}), ("pppoe", {"name": "isp", "connect": True}),
-        ("notify/test", {"name": "noc"}), ("resolve-conflict", {"keep": "mine"}), ("pairing-code", {}),
-        ("leave", {"force": True}), ("create", {"settings": cluster_settings(paired=False)}), ("leave", {}),
-        ("join", {"address": "192.168.254.2", "code": CODE, "ends": ends}), ("status", None), ("settings", None),
-    ]  # fmt: skip
+        ("failover", {}),
+        ("failover", {}),
+        ("maintenance", {"on": True}),
+        ("maintenance", {"on": False}),
+        ("renewal/begin", {"kind": "certificate"}),
+        ("renewal/look", {}),
+        ("renewal/end", {}),
+        ("rehearsal/allow", {"day": "tuesday", "time": "04:00", "zone": "UTC"}),
+        ("rehearsal/disallow", {}),
+        ("revisions/restore", {"revision": 1}),
+        ("settings/revert", {}),
+        ("settings/confirm", {}),
+        ("rehearsal/begin", {}),
+        ("rehearsal/stop", {}),
+        ("rehearsal/dismiss", {}),
+        ("data/verify", {}),
+        ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
+        ("data/quarantine/sweep-stop", {}),
+        ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),
+        ("data/quarantine/discard", {"ids": [1]}),
+        ("data/aside/delete", {"name": "hsmx_cluster_aside"}),
+        ("files/sync", {}),
+        ("files/allow-deletions", {"tree": "portal"}),
+        ("pppoe", {"name": "isp", "connect": True}),
+        ("notify/test", {"name": "noc"}),
+        ("resolve-conflict", {"keep": "mine"}),
+        ("pairing-code", {}),
+        ("leave", {"force": True}),
+        ("create", {"settings": cluster_settings(paired=False)}),
+        ("leave", {}),
+        ("join", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
+        ("status", None),
+        ("settings", None),
+    ]
     done = set()
     for path, body in told:
         url = f"{PREFIX}/api/{path}"
@@ -164,8 +192,14 @@ def _response(answer: Any) -> Any:
     return schemathesis.Response.from_any(answer)
 
 
-CHECKS = ("not_a_server_error", "status_code_conformance", "content_type_conformance", "response_schema_conformance",
-          "response_headers_conformance", "negative_data_rejection")  # fmt: skip
+CHECKS = (
+    "not_a_server_error",
+    "status_code_conformance",
+    "content_type_conformance",
+    "response_schema_conformance",
+    "response_headers_conformance",
+    "negative_data_rejection",
+)
 
 
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
@@ -185,8 +219,12 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
         generation = getattr(schemathesis.GenerationMode, mode)
 
         @settings(
-            max_examples=EXAMPLES if permission else 1, derandomize=True, database=None, deadline=None,
-            phases=[Phase.generate], suppress_health_check=list(HealthCheck),
+            max_examples=EXAMPLES if permission else 1,
+            derandomize=True,
+            database=None,
+            deadline=None,
+            phases=[Phase.generate],
+            suppress_health_check=list(HealthCheck),
         )
         @given(case=operation.as_strategy(generation_mode=generation))
         def ask(case: Any) -> None:

@@ -21,8 +21,11 @@ MOST = 640 * 1024
 @BOTH
 def test_relayed_as_it_is(make_app: Any, agent: FakeAgent, verb: str) -> None:
     message = bytes(range(256)) * 4
-    answer = make_app(permission=lambda action: False).test_client().post(
-        f"{PREFIX}/{verb}", data=message, content_type=TYPE)
+    answer = (
+        make_app(permission=lambda action: False)
+        .test_client()
+        .post(f"{PREFIX}/{verb}", data=message, content_type=TYPE)
+    )
     assert (answer.status_code, answer.data, answer.mimetype) == (200, b"answer to " + message, TYPE)
     asker = {"address": "127.0.0.1"} if verb == "peer" else {}
     assert agent.calls == [(verb, {"message": base64.b64encode(message).decode(), **asker})]
@@ -52,8 +55,12 @@ def test_what_is_refused(client: Any, agent: FakeAgent, verb: str, options: Any,
 @BOTH
 def test_a_body_of_unstated_length_is_bounded_too(client: Any, agent: FakeAgent, verb: str) -> None:
     answer = client.post(
-        f"{PREFIX}/{verb}", input_stream=io.BytesIO(b"x" * (MOST + 5)), content_type=TYPE,
-        headers={"Transfer-Encoding": "chunked"}, environ_overrides={"wsgi.input_terminated": True})
+        f"{PREFIX}/{verb}",
+        input_stream=io.BytesIO(b"x" * (MOST + 5)),
+        content_type=TYPE,
+        headers={"Transfer-Encoding": "chunked"},
+        environ_overrides={"wsgi.input_terminated": True},
+    )
     assert answer.status_code == 413
     assert agent.calls == []
 

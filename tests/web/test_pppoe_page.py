@@ -18,11 +18,25 @@ from .test_settings_page import messages
 
 PAGE = f"{PREFIX}/pppoe"
 ROW = {
-    "name": "fibre", "port": "lan0", "user": "hotel", "password": "", "service": "", "concentrator": "", "mtu": 1492,
-    "default_route": True, "enabled": True,
-}  # fmt: skip
-TYPED = {"name": "fibre", "port": "lan0", "user": "hotel", "password": "geheim", "mtu": "1492",
-         "default_route": "y", "enabled": "y"}  # fmt: skip
+    "name": "fibre",
+    "port": "lan0",
+    "user": "hotel",
+    "password": "",
+    "service": "",
+    "concentrator": "",
+    "mtu": 1492,
+    "default_route": True,
+    "enabled": True,
+}
+TYPED = {
+    "name": "fibre",
+    "port": "lan0",
+    "user": "hotel",
+    "password": "geheim",
+    "mtu": "1492",
+    "default_route": "y",
+    "enabled": "y",
+}
 
 
 def send(client: FlaskClient, path: str = "", revision: int = 1, **typed: str) -> Any:

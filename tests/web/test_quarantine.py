@@ -102,8 +102,16 @@ def test_without_shared_data_there_is_a_sentence(client: Any, formed: FakeAgent)
 
 
 def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, operation="update", old_row={"id": "8841", "minutes": "30", "note": None},
-                                 new_row={"id": "8841", "minutes": "60", "note": None}, shortened=True))
+    formed.keep(
+        OWN_ID,
+        kept_row(
+            1,
+            operation="update",
+            old_row={"id": "8841", "minutes": "30", "note": None},
+            new_row={"id": "8841", "minutes": "60", "note": None},
+            shortened=True,
+        ),
+    )
     page = shown(client, f"{PAGE}/row?id=1")
     assert page.index("minutes") < page.index('<th scope="row">id'), "what differs comes first"
     assert ">30</td>" in page and ">60</td>" in page and "empty (NULL)" in page and "are shortened here" in page
@@ -118,8 +126,12 @@ def test_a_row_that_does_not_exist(client: Any, waiting: FakeAgent, query: str) 
 def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, text: str) -> None:
     formed.keep(OWN_ID, kept_row(1, text=text, note=text, table_name=text, new_row={text: text}))
     formed.conflict_of[1] = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
-    for answer in (client.get(PAGE), client.get(f"{PAGE}/row?id=1"), client.get(f"{PAGE}/many?action=discard&id=1"),
-                   client.post(f"{PAGE}/reapply", data={"row_id": "1"})):
+    for answer in (
+        client.get(PAGE),
+        client.get(f"{PAGE}/row?id=1"),
+        client.get(f"{PAGE}/many?action=discard&id=1"),
+        client.post(f"{PAGE}/reapply", data={"row_id": "1"}),
+    ):
         assert answer.status_code in (200, 409) and text not in answer.text
 
 
@@ -207,13 +219,22 @@ HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
-    formed.conflict_of[1] = DataConflict(f"voucher {HOSTILE} was changed.", kind="changed", wanted={"code": HOSTILE},
-                                         present={"code": HOSTILE}, seen="5" * 64)
+    formed.conflict_of[1] = DataConflict(
+        f"voucher {HOSTILE} was changed.",
+        kind="changed",
+        wanted={"code": HOSTILE},
+        present={"code": HOSTILE},
+        seen="5" * 64,
+    )
     formed.verified = compared("public.guest")
     formed.verified["result"]["tables"][0]["differing"] = [[HOSTILE]]
-    answers = [client.get(f"{PAGE}?node={OWN_ID}"), client.get(f"{PAGE}/row?id=1"),
-               client.get(f"{PAGE}/many?action=discard&id=1"), client.post(f"{PAGE}/reapply", data={"row_id": "1"}),
-               client.get(f"{PREFIX}/verify")]
+    answers = [
+        client.get(f"{PAGE}?node={OWN_ID}"),
+        client.get(f"{PAGE}/row?id=1"),
+        client.get(f"{PAGE}/many?action=discard&id=1"),
+        client.post(f"{PAGE}/reapply", data={"row_id": "1"}),
+        client.get(f"{PREFIX}/verify"),
+    ]
     for answer in answers:
         assert r"\u202eexe." in answer.text and "\u202e" not in answer.text and "\x1b" not in answer.text
         assert "&lt;script&gt;" in answer.text and "<script>\n" not in answer.text
@@ -259,13 +280,23 @@ def test_an_export_is_whole_though_a_page_of_it_was_refused_for_a_moment(
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_an_export_has_long_values_whole(client: Any, formed: FakeAgent, form: str) -> None:
     """Of a row of more than 100 kB it had the beginnings only."""
-    formed.keep(OWN_ID, kept_row(1), kept_row(2, shortened=True, old_row={"id": "2", "photo": "ab…"},
-                                              new_row={"id": "2", "photo": "cd…", "note": None}))
+    formed.keep(
+        OWN_ID,
+        kept_row(1),
+        kept_row(
+            2, shortened=True, old_row={"id": "2", "photo": "ab…"}, new_row={"id": "2", "photo": "cd…", "note": None}
+        ),
+    )
     formed.long_values = {(2, "old_row", "photo"): "abé" * 1500, (2, "new_row", "photo"): "cd" * 1000}
     answer = client.get(f"{PAGE}/export?format={form}")
-    rows = answer.json if form == "json" else [
-        {name: json.loads(text) if name in ("old_row", "new_row") and text else text for name, text in row.items()}
-        for row in csv.DictReader(io.StringIO(answer.text))]
+    rows = (
+        answer.json
+        if form == "json"
+        else [
+            {name: json.loads(text) if name in ("old_row", "new_row") and text else text for name, text in row.items()}
+            for row in csv.DictReader(io.StringIO(answer.text))
+        ]
+    )
     assert rows[1]["old_row"] == {"id": "2", "photo": "abé" * 1500}
     assert rows[1]["new_row"] == {"id": "2", "photo": "cd" * 1000, "note": None}
     assert rows[1]["shortened"] in (False, "false")

@@ -41,8 +41,15 @@ def test_both_certificates_stand_side_by_side(client: Any, formed: FakeAgent) ->
 def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
     assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
-    assert states(client) == ["install-now", "reboot-now", "seen-next", "failover-next", "install-next", "reboot-next",
-                              "seen-next"]  # fmt: skip
+    assert states(client) == [
+        "install-now",
+        "reboot-now",
+        "seen-next",
+        "failover-next",
+        "install-next",
+        "reboot-next",
+        "seen-next",
+    ]
     assert "Install the new certificate on gateway-b" in text(client) and "Fail over …" not in text(client)
     formed.renewing.renew(PEER_ID)
     assert states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]

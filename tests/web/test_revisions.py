@@ -23,13 +23,24 @@ from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
 FORM = {
-    "enabled": "y", "vip0-address": f"{LAN_ADDRESS}/24", "vip0-port": "lan0", "heartbeat_ms": "100", "ping_pongs": "5",
-    "lease_s": "2", "boot_hold_s": "9", "announce_refresh_s": "100", "stale_wait": "60", "preferred_delay_min": "10",
+    "enabled": "y",
+    "vip0-address": f"{LAN_ADDRESS}/24",
+    "vip0-port": "lan0",
+    "heartbeat_ms": "100",
+    "ping_pongs": "5",
+    "lease_s": "2",
+    "boot_hold_s": "9",
+    "announce_refresh_s": "100",
+    "stale_wait": "60",
+    "preferred_delay_min": "10",
     "base_revision": "2",
-    **{f"{kind}-{column}-{field}": value for kind, net in (("sync", 9), ("backup", 8))
-       for column, host in (("mine", 1), ("other", 2))
-       for field, value in (("port", f"{kind}0"), ("address", f"10.{net}.0.{host}/24"))},
-}  # fmt: skip
+    **{
+        f"{kind}-{column}-{field}": value
+        for kind, net in (("sync", 9), ("backup", 8))
+        for column, host in (("mine", 1), ("other", 2))
+        for field, value in (("port", f"{kind}0"), ("address", f"10.{net}.0.{host}/24"))
+    },
+}
 MOVED = {**FORM, "vip0-address": "10.0.0.111/24"}
 FIBRE = {"name": "fibre", "port": "backup0", "user": "hotel", "password": "s3cret", "mtu": "1492", "enabled": "y"}
 API = {"X-HSMX-Cluster": "1"}
@@ -43,8 +54,9 @@ def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]
         world, fake = World(root), FakeAgent()
         world.form(), fake.form()
         service, heads = world.a.service, world.a.store.heads
-        monkeypatch.setattr(service, "status",
-                            lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())})
+        monkeypatch.setattr(
+            service, "status", lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())}
+        )
         server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.service)
         server.start()
         yield world
@@ -118,10 +130,16 @@ def test_there_is_no_preview_of_what_cannot_be_saved(client: Any, world: World, 
 
 
 def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
-    form = {**FORM, "base_revision": "1", "sync-mine-address": "192.168.254.1/30", "action": "apply",
-            "sync-other-address": "192.168.254.2/30"}  # fmt: skip
-    page = client.post(f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name},
-                       follow_redirects=True)  # fmt: skip
+    form = {
+        **FORM,
+        "base_revision": "1",
+        "sync-mine-address": "192.168.254.1/30",
+        "action": "apply",
+        "sync-other-address": "192.168.254.2/30",
+    }
+    page = client.post(
+        f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name}, follow_redirects=True
+    )
     assert formed.revision == 2 and "cannot undo a change automatically" in text(page)
 
 
@@ -248,12 +266,27 @@ def pressed(page: Any, label: str) -> dict[str, str]:
     return {button[1]: button[2]}
 
 
-@pytest.mark.parametrize(("key", "listed", "add", "entry", "typed"), [
-    ("pppoe", "pppoe", "pppoe", "pppoe/fibre", FIBRE),
-    ("notify", "notifications", "notifications/webhook", "notifications/target/fibre",
-     {"name": "fibre", "address": "https://chat.example/a", "password": "s3cret", "least": "info", "repeat_min": "5",
-      "remind_h": "0", "enabled": "y"}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("key", "listed", "add", "entry", "typed"),
+    [
+        ("pppoe", "pppoe", "pppoe", "pppoe/fibre", FIBRE),
+        (
+            "notify",
+            "notifications",
+            "notifications/webhook",
+            "notifications/target/fibre",
+            {
+                "name": "fibre",
+                "address": "https://chat.example/a",
+                "password": "s3cret",
+                "least": "info",
+                "repeat_min": "5",
+                "remind_h": "0",
+                "enabled": "y",
+            },
+        ),
+    ],
+)
 def test_entries_are_saved_with_a_way_back(
     client: Any, world: World, key: str, listed: str, add: str, entry: str, typed: dict[str, str]
 ) -> None:
@@ -261,8 +294,11 @@ def test_entries_are_saved_with_a_way_back(
         return getattr(world.b.service._cluster.require_heads().applied.settings, key)
 
     def press(shown_at: str, label: str, path: str, fields: dict[str, str]) -> Any:
-        data = {**fields, **pressed(client.get(f"{PREFIX}/{shown_at}"), label),
-                "base_revision": world.a.service.settings()["revision"]}  # fmt: skip
+        data = {
+            **fields,
+            **pressed(client.get(f"{PREFIX}/{shown_at}"), label),
+            "base_revision": world.a.service.settings()["revision"],
+        }
         page = client.post(f"{PREFIX}/{path}", data=data, follow_redirects=True)
         assert "Keep the new settings?" in text(page) and unconfirmed(world)["within_s"] == 60
         return {"revision": unconfirmed(world)["revision"]}
@@ -292,8 +328,13 @@ def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: Worl
 
 
 def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
-    for line in ("notify add syslog log --address udp://192.0.2.7", "notify change log --off", "notify remove log",
-                 "pppoe add dsl --port backup0 --user hotel --password-stdin", "pppoe change dsl --off",
-                 "pppoe remove dsl"):  # fmt: skip
+    for line in (
+        "notify add syslog log --address udp://192.0.2.7",
+        "notify change log --off",
+        "notify remove log",
+        "pppoe add dsl --port backup0 --user hotel --password-stdin",
+        "pppoe change dsl --off",
+        "pppoe remove dsl",
+    ):
         done = app.test_cli_runner().invoke(args=f"cluster {line} --confirm-within 5min".split(), input="pw\n")
         assert "settings confirm" in done.output and unconfirmed(world)["within_s"] == 300, done.output

@@ -15,24 +15,58 @@ from .fake_agent import FakeAgent, Json
 
 
 def service(**changes: Any) -> Json:
-    return {"name": "dhcp", "runs_on": "active", "when": "after", "wanted": True, "runs": True, "state": "runs",
-            "since_s": 61.0, "restarts": 0, "problem": "", **changes}  # fmt: skip
+    return {
+        "name": "dhcp",
+        "runs_on": "active",
+        "when": "after",
+        "wanted": True,
+        "runs": True,
+        "state": "runs",
+        "since_s": 61.0,
+        "restarts": 0,
+        "problem": "",
+        **changes,
+    }
 
 
 def hook(**changes: Any) -> Json:
-    return {"name": "tell", "step": "after_active", "order": 0, "limit_s": 1.0, "state": "done", "called_s": 5.0,
-            "took_ms": 12.0, "problem": "", **changes}  # fmt: skip
+    return {
+        "name": "tell",
+        "step": "after_active",
+        "order": 0,
+        "limit_s": 1.0,
+        "state": "done",
+        "called_s": 5.0,
+        "took_ms": 12.0,
+        "problem": "",
+        **changes,
+    }
 
 
 def check(**changes: Any) -> Json:
-    return {"name": "card", "moves_role": True, "every_s": 5.0, "state": "good", "problem": "", "checked_s": 3.0,
-            **changes}  # fmt: skip
+    return {
+        "name": "card",
+        "moves_role": True,
+        "every_s": 5.0,
+        "state": "good",
+        "problem": "",
+        "checked_s": 3.0,
+        **changes,
+    }
 
 
-def told(*services: Json, hooks: tuple[Json, ...] = (), checks: tuple[Json, ...] = (), problem: str = "",
-         remedy: str = "") -> Json:  # fmt: skip
-    return {"problem": problem, "remedy": remedy, "stage": "after_active", "services": list(services),
-            "hooks": list(hooks), "hooks_ready": True, "checks": list(checks)}  # fmt: skip
+def told(
+    *services: Json, hooks: tuple[Json, ...] = (), checks: tuple[Json, ...] = (), problem: str = "", remedy: str = ""
+) -> Json:
+    return {
+        "problem": problem,
+        "remedy": remedy,
+        "stage": "after_active",
+        "services": list(services),
+        "hooks": list(hooks),
+        "hooks_ready": True,
+        "checks": list(checks),
+    }
 
 
 STATES: dict[str, tuple[Json, str, str]] = {

@@ -20,13 +20,26 @@ from .conftest import PREFIX
 from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
 
 GOOD = {
-    "base_revision": "1", "enabled": "y", "action": "save",
-    "vip0-address": "10.0.0.100/24", "vip0-port": "lan0", "vip1-address": "", "vip1-port": "",
-    "sync-mine-port": "sync0", "sync-mine-address": "192.168.254.1/30",
-    "sync-other-port": "sync0", "sync-other-address": "192.168.254.2/30",
-    "backup-mine-port": "back0", "backup-mine-address": "172.31.0.1/30",
-    "backup-other-port": "back0", "backup-other-address": "172.31.0.2/30",
-    "heartbeat_ms": "100", "ping_pongs": "5", "lease_s": "2", "boot_hold_s": "3", "announce_refresh_s": "100",
+    "base_revision": "1",
+    "enabled": "y",
+    "action": "save",
+    "vip0-address": "10.0.0.100/24",
+    "vip0-port": "lan0",
+    "vip1-address": "",
+    "vip1-port": "",
+    "sync-mine-port": "sync0",
+    "sync-mine-address": "192.168.254.1/30",
+    "sync-other-port": "sync0",
+    "sync-other-address": "192.168.254.2/30",
+    "backup-mine-port": "back0",
+    "backup-mine-address": "172.31.0.1/30",
+    "backup-other-port": "back0",
+    "backup-other-address": "172.31.0.2/30",
+    "heartbeat_ms": "100",
+    "ping_pongs": "5",
+    "lease_s": "2",
+    "boot_hold_s": "3",
+    "announce_refresh_s": "100",
     "references": "10.0.0.254",
 }
 
@@ -76,9 +89,13 @@ def test_an_address_that_the_kernel_refuses_is_not_said_to_answer(formed: FakeAg
 
 def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
-    for text in ("gateway-a answers on 10.0.0.100.", "gateway-b is passive.",
-                 "because an operator requested a failover.",
-                 "Would a failover work now?", "not replicated"):
+    for text in (
+        "gateway-a answers on 10.0.0.100.",
+        "gateway-b is passive.",
+        "because an operator requested a failover.",
+        "Would a failover work now?",
+        "not replicated",
+    ):
         assert text in page
     for name, text in GOOD.items():
         if name not in ("action", "enabled"):
@@ -92,8 +109,11 @@ def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> N
 
 @pytest.mark.parametrize(
     ("peer", "text"),
-    [({"role": "unknown"}, "is unreachable"), ({"maintenance": True}, "is in maintenance"),
-     ({"role": "active"}, "reports that it is active too")],
+    [
+        ({"role": "unknown"}, "is unreachable"),
+        ({"maintenance": True}, "is in maintenance"),
+        ({"role": "active"}, "reports that it is active too"),
+    ],
 )
 def test_the_other_one(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
     formed.peer = {**peer_status(), **peer}
@@ -102,8 +122,9 @@ def test_the_other_one(client: Any, formed: FakeAgent, peer: Any, text: str) -> 
 
 def test_alarms_and_cut_cables(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
-    formed.alarms = [{"key": "cut", "severity": "warning", "text": "The sync cable is cut.",
-                      "remedy": "Plug it in.", "since_s": 61}]
+    formed.alarms = [
+        {"key": "cut", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Plug it in.", "since_s": 61}
+    ]
     page = client.get(PREFIX + "/").text
     assert "The sync cable is cut." in page and "Plug it in." in page and "1 min 1 s" in page
     assert "no carrier on sync0" in page and "hsmx-line-down" in page and "✕" in page
@@ -138,13 +159,20 @@ def test_agent_absent(client: Any) -> None:
 
 
 def test_save(client: Any, formed: FakeAgent) -> None:
-    answer = save(client, heartbeat_ms="200", vip1__address="10.0.0.101/24", vip1__port="lan0", vip1__virtual_mac="y",
-                  references="10.0.0.254, 10.0.0.253")
+    answer = save(
+        client,
+        heartbeat_ms="200",
+        vip1__address="10.0.0.101/24",
+        vip1__port="lan0",
+        vip1__virtual_mac="y",
+        references="10.0.0.254, 10.0.0.253",
+    )
     assert answer.status_code == 303
     expected = cluster_settings()
     expected["advanced"] |= {"heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
-    expected["virtual_ips"].append({"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False,
-                                    "virtual_mac": True})
+    expected["virtual_ips"].append(
+        {"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False, "virtual_mac": True}
+    )
     assert formed.calls[-1] == ("propose", {"settings": expected, "base_revision": 1})
     assert "Saved as revision 2 and in force on both gateways." in client.get(PREFIX + "/").text
 
@@ -154,8 +182,15 @@ def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
     save(client)
     page = client.get(PREFIX + "/").text
     assert "It gets the settings automatically" in page and "does not have the latest settings yet" in page
-    formed.alarms = [{"key": "settings_unfit", "severity": "critical", "text": "They do not fit gateway-b.",
-                      "remedy": "Change them.", "since_s": 3}]
+    formed.alarms = [
+        {
+            "key": "settings_unfit",
+            "severity": "critical",
+            "text": "They do not fit gateway-b.",
+            "remedy": "Change them.",
+            "since_s": 3,
+        }
+    ]
     page = client.get(PREFIX + "/").text
     assert "They do not fit gateway-b." in page and "as soon as it is reachable" not in page
 
@@ -180,7 +215,7 @@ FIELD_CHECKS = [
     ("vip0-address", "{{7*7}}{0.__class__}", "not an IP address"),
     ("vip0-port", "eth99", "no interface eth99"),
     ("vip0-port", "", "Choose the interface"),
-    ("vip0-port", "{0.__class__}\"><script>", "has no interface"),
+    ("vip0-port", '{0.__class__}"><script>', "has no interface"),
     ("sync-mine-address", "", "Enter the address"),
     ("sync-other-address", "nonsense", "not an IP address"),
     ("backup-other-address", "", "Enter the address"),
@@ -264,8 +299,10 @@ def test_refused_by_the_agent(client: Any, formed: FakeAgent) -> None:
 
 
 def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
-    formed.settings = {**cluster_settings(), "virtual_ips": [
-        {"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}]}
+    formed.settings = {
+        **cluster_settings(),
+        "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
+    }
     formed.revision = 7
     answer = save(client)
     assert answer.status_code == 409 and "The settings were changed while you were typing" in answer.text
@@ -301,8 +338,13 @@ def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
 
 
 def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAgent) -> None:
-    answer = save(client, node="b" * 32, vip0__address="10.0.0.77/24",
-                  sync__mine__address="192.168.254.2/30", sync__other__address="192.168.254.1/30")
+    answer = save(
+        client,
+        node="b" * 32,
+        vip0__address="10.0.0.77/24",
+        sync__mine__address="192.168.254.2/30",
+        sync__other__address="192.168.254.1/30",
+    )
     assert answer.status_code == 409 and "propose" not in dict(formed.calls)
     assert "gateway-a answers at this address now" in answer.text and value(answer.text, "node") == "a" * 32
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
@@ -321,7 +363,7 @@ def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: 
 def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
-    row = page[page.index('<th scope="row">Sync link'):]
+    row = page[page.index('<th scope="row">Sync link') :]
     assert "%" not in row[: row.index("</tr>")]
 
 
@@ -329,8 +371,14 @@ def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeA
 
 
 def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> None:
-    answer = save(client, action="fetch", sync__other__address="", sync__other__port="",
-                  backup__other__address="1.2.3.4/24", vip0__address="half typed")
+    answer = save(
+        client,
+        action="fetch",
+        sync__other__address="",
+        sync__other__port="",
+        backup__other__address="1.2.3.4/24",
+        vip0__address="half typed",
+    )
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "sync-other-port") == "sync0"
     assert value(answer.text, "backup-other-address") == "1.2.3.4/24"
@@ -416,9 +464,15 @@ def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: An
 
 def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent) -> None:
     formed.role, formed.peer = "standalone", None
-    formed.alarms = [{"key": "settings_not_in_force", "severity": "critical", "since_s": 5.0,
-                      "text": "The cluster settings are not in force on this gateway: There is no port lan0.",
-                      "remedy": "It is tried again every few seconds by itself."}]
+    formed.alarms = [
+        {
+            "key": "settings_not_in_force",
+            "severity": "critical",
+            "since_s": 5.0,
+            "text": "The cluster settings are not in force on this gateway: There is no port lan0.",
+            "remedy": "It is tried again every few seconds by itself.",
+        }
+    ]
     page = unescape(client.get(PREFIX + "/").text)
     assert "The cluster settings are not in force on this gateway" in page and "There is no port lan0." in page
     for text in ("joined yet", "when the other gateway has joined", "✓ healthy"):

@@ -36,8 +36,12 @@ def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
 
 
 def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, formed: FakeAgent) -> None:
-    for line in ("add 10.20.0.1 255.255.0.0 LAN0", "add 2001:DB8::1/64@lan0 --advertise slaac",
-                 "add-alias 10.0.0.7-8 /24 @lan0 --note <web>", "add-route 10.77.0.0 255.255.0.0 via 10.20.0.9"):
+    for line in (
+        "add 10.20.0.1 255.255.0.0 LAN0",
+        "add 2001:DB8::1/64@lan0 --advertise slaac",
+        "add-alias 10.0.0.7-8 /24 @lan0 --note <web>",
+        "add-route 10.77.0.0 255.255.0.0 via 10.20.0.9",
+    ):
         assert run(app, *line.split()).exit_code == 0, line
     assert held(formed)["aliases"] == ROWS
     assert held(formed)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}

@@ -27,8 +27,10 @@ def test_a_list(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
 def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
     wanted = cluster_settings()
     wanted["advanced"]["heartbeat_ms"] = "200ms"
-    wanted["aliases"] = [{"address": "10.0.0.7 255.255.255.0", "port": "LAN0", "note": "<web>"},
-                         {"address": "10.0.0.8 /24 @lan0", "note": "<web>"}]
+    wanted["aliases"] = [
+        {"address": "10.0.0.7 255.255.255.0", "port": "LAN0", "note": "<web>"},
+        {"address": "10.0.0.8 /24 @lan0", "note": "<web>"},
+    ]
     wanted["routes"] = [{"destination": "10.77.0.0 255.255.0.0", "via": "\u00a010.0.0.9"}]
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
     assert held(formed)["aliases"] == ROWS and held(formed)["advanced"]["heartbeat_ms"] == 200

@@ -38,8 +38,11 @@ def filled(client: Any) -> list[str]:
 def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: FakeAgent, scene: str) -> None:
     SCENES[scene](agent)
     answers = {name: app.test_client().get(path) for name, path in pages(app).items()}
-    shown = {name: answer.text for name, answer in answers.items()
-             if answer.status_code == 200 and b"data-hsmx" in answer.data}  # fmt: skip
+    shown = {
+        name: answer.text
+        for name, answer in answers.items()
+        if answer.status_code == 200 and b"data-hsmx" in answer.data
+    }
     assert len(shown) > 10
     assert not [name for name, page in shown.items() if page.count("<h1") != 1]
     titles = {name: texts(r"<title>(.*?)</title>", page)[0] for name, page in shown.items()}
@@ -50,11 +53,15 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: Fak
 
 @pytest.mark.parametrize(
     ("scene", "headline", "button"),
-    [("no-cluster", "This gateway is not in a cluster", "Create a cluster"),
-     ("forming", "gateway-a is active", "Show a pairing code"), ("healthy", "gateway-a is active", "Fail over …"),
-     ("dead", "gateway-a is active", "Replace gateway-b …"), ("failed-over", "gateway-b is active", "Check the links"),
-     ("quarantine", "gateway-a is active", "Open quarantine")],
-)  # fmt: skip
+    [
+        ("no-cluster", "This gateway is not in a cluster", "Create a cluster"),
+        ("forming", "gateway-a is active", "Show a pairing code"),
+        ("healthy", "gateway-a is active", "Fail over …"),
+        ("dead", "gateway-a is active", "Replace gateway-b …"),
+        ("failed-over", "gateway-b is active", "Check the links"),
+        ("quarantine", "gateway-a is active", "Open quarantine"),
+    ],
+)
 def test_one_look(client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str) -> None:
     SCENES[scene](agent)
     assert texts(r"<h1.*?>(.*?)</h1>", client.get(PREFIX + "/").text) == [headline]
@@ -92,9 +99,11 @@ def test_the_status_of_an_older_agent_still_names_the_active_gateway(agent: Fake
 
 def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent) -> None:
     on_a = formed.verb_status()
-    on_b = on_a | {"node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
-                   "peer": peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
-                   "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]]}
+    on_b = on_a | {
+        "node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
+        "peer": peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
+        "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]],
+    }
     assert (diagram(on_a)["here"]["side"], diagram(on_b)["here"]["side"]) == ("left", "right")
     assert diagram(on_a)["addresses"] == diagram(on_b)["addresses"] == [{"side": "left", "lines": ["10.0.0.100"]}]
     formed.verb_failover()
@@ -108,11 +117,15 @@ def test_a_pulled_cable_is_drawn_at_its_gateway(agent: FakeAgent) -> None:
 
 
 def test_alarms_come_by_severity_with_remedy_and_link(client: Any, formed: FakeAgent) -> None:
-    formed.alarms = [alarm("peer_certificate", "warning", "It expires.", "Renew it."),
-                     alarm("pppoe_fibre", "critical", "It is down.", "Call the provider.")]
+    formed.alarms = [
+        alarm("peer_certificate", "warning", "It expires.", "Renew it."),
+        alarm("pppoe_fibre", "critical", "It is down.", "Call the provider."),
+    ]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["alarms"]
     assert re.findall(r'<p>([^<]+) <a href="([^"]+)"', part) == [
-        ("Call the provider.", PREFIX + "/pppoe"), ("Renew it.", PREFIX + "/renewal")]
+        ("Call the provider.", PREFIX + "/pppoe"),
+        ("Renew it.", PREFIX + "/renewal"),
+    ]
 
 
 def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
@@ -125,8 +138,11 @@ def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> No
 def test_the_tabs(client: Any, formed: FakeAgent) -> None:
     status = client.get(PREFIX + "/").text
     assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S) and "hsmx-hero" in status
-    for answer in (client.get(PREFIX + "/?tab=settings"), client.get(PREFIX + "/?read_back=1"),
-                   client.post(PREFIX + "/", data={"action": "save"})):  # fmt: skip
+    for answer in (
+        client.get(PREFIX + "/?tab=settings"),
+        client.get(PREFIX + "/?read_back=1"),
+        client.post(PREFIX + "/", data={"action": "save"}),
+    ):
         assert "<div hidden>" not in answer.text and "hsmx-hero" not in answer.text
         assert texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 

@@ -21,8 +21,9 @@ BATCH = "1" * 32
 @pytest.fixture
 def waiting(formed: FakeAgent) -> FakeAgent:
     """Three rows wait on the other gateway; one of another table and rejoin."""
-    formed.keep(PEER_ID, kept_row(1), kept_row(2),
-                kept_row(3, table_name="room", label="12", operation="delete", batch=BATCH))
+    formed.keep(
+        PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete", batch=BATCH)
+    )
     return formed
 
 
@@ -105,8 +106,14 @@ def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stoppe
 
 
 def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
-    waiting.swept = {**NOT_SWEPT, "action": "reapply", "total": 9, "done": 4, "error": "gateway-b <b> is away.",
-                     "ended_at": "2030-05-06T07:08:21+00:00"}
+    waiting.swept = {
+        **NOT_SWEPT,
+        "action": "reapply",
+        "total": 9,
+        "done": 4,
+        "error": "gateway-b <b> is away.",
+        "ended_at": "2030-05-06T07:08:21+00:00",
+    }
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "The action then failed: gateway-b &lt;b&gt; is away." in answer.text
     assert "for the remaining changes" in answer.text
@@ -120,11 +127,19 @@ def test_only_a_few_rows_are_named(client: Any, formed: FakeAgent) -> None:
     assert "Discard 40 changes?" in page and "and 35 more" in page and page.count('name="id"') == 0
 
 
-@pytest.mark.parametrize("data", [
-    {"action": "discard"}, {"action": "discard", "id": "x"}, {"action": "discard", "id": ["1", "x"]},
-    {"action": "discard", "id": ["1"] * 1001}, {"action": "drop", "id": "1"}, {"id": "1"},
-    {"action": "discard", "upto": "-1"}, {"action": "discard", "upto": "all"},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "data",
+    [
+        {"action": "discard"},
+        {"action": "discard", "id": "x"},
+        {"action": "discard", "id": ["1", "x"]},
+        {"action": "discard", "id": ["1"] * 1001},
+        {"action": "drop", "id": "1"},
+        {"id": "1"},
+        {"action": "discard", "upto": "-1"},
+        {"action": "discard", "upto": "all"},
+    ],
+)
 def test_hostile_choices_do_nothing(client: Any, waiting: FakeAgent, data: dict[str, Any]) -> None:
     assert client.post(MANY, data={"node": PEER_ID, **data}).status_code == 409
     assert not swept(waiting)
@@ -161,10 +176,17 @@ def test_rest(client: Any, waiting: FakeAgent) -> None:
 def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
     found = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
     assert "Discard 2 changes?" in found.stderr and not swept(waiting), "nobody has said yes"
-    assert "2 changes were discarded." in run(
-        "database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
-    assert swept(waiting)[-1] == {"action": "discard", "upto": 3, "node": PEER_ID, "table": "public.voucher",
-                                  "batch": ""}
+    assert (
+        "2 changes were discarded."
+        in run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
+    )
+    assert swept(waiting)[-1] == {
+        "action": "discard",
+        "upto": 3,
+        "node": PEER_ID,
+        "table": "public.voucher",
+        "batch": "",
+    }
     assert "1 change was restored." in run("database", "restore", "2", "--on", "gateway-b").output
     waiting.conflict_of[2] = conflict_of()
     found = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)

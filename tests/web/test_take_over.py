@@ -34,8 +34,11 @@ def test_it_warns_and_wants_a_name_and_a_tick(client: Any, holding: FakeAgent) -
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
     assert "both answer on the same address" in page and "switch gateway-b off" in page and "quarantine" in page
-    for typed, said in (({"by": "Ada"}, "Tick this"), ({"sure": "y"}, "Enter your name"),
-                        ({"by": "x" * 65, "sure": "y"}, "longer than 64")):
+    for typed, said in (
+        ({"by": "Ada"}, "Tick this"),
+        ({"sure": "y"}, "Enter your name"),
+        ({"by": "x" * 65, "sure": "y"}, "longer than 64"),
+    ):
         answer = client.post(PAGE, data=typed)
         assert answer.status_code == 422 and said in unescape(answer.text) and not holding.taken_over_by
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303

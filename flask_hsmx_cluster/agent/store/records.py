@@ -64,8 +64,10 @@ def revision_row(revision: Revision) -> m.SettingsRevision:
         network.setdefault("advertise", "")
     data["interfaces"] = [
         {"port": entry["port"], "apart": entry["apart"], "node_id": node, "address": address}
-        for entry in data.get("interfaces", ()) for node, own in entry["addresses"].items() for address in own
-    ]  # fmt: skip
+        for entry in data.get("interfaces", ())
+        for node, own in entry["addresses"].items()
+        for address in own
+    ]
     return _to_rows(m.SettingsRevision, [{**data, "digest": revision.digest, "signature": revision.signature}])[0]
 
 
@@ -163,9 +165,19 @@ def store_details(session: Session, event: int, texts: Sequence[str], user: str)
 
 def events_from(session: Session, rows: Sequence[m.Event]) -> list[Json]:
     """Return events, given newest first, as the verb ``events`` shows them."""
-    events = {row.id: {"id": row.id, "at": row.at, "kind": row.kind, "severity": row.severity, "text": row.text,
-                       "evidence": [item.text for item in row.evidence], "node": row.node, "user": ""}
-              for row in rows}  # fmt: skip
+    events = {
+        row.id: {
+            "id": row.id,
+            "at": row.at,
+            "kind": row.kind,
+            "severity": row.severity,
+            "text": row.text,
+            "evidence": [item.text for item in row.evidence],
+            "node": row.node,
+            "user": "",
+        }
+        for row in rows
+    }
     span = min(events, default=0), max(events, default=0)
     for event, keys in optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
         with suppress(KeyError, TypeError, ValueError):  # the English text is enough

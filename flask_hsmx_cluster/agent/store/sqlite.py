@@ -26,8 +26,12 @@ from ...sentence import Sentence
 
 T = TypeVar("T")
 _STORAGE: dict[type, tuple[str, ...]] = {
-    bool: ("integer",), int: ("integer",), float: ("real", "integer"), str: ("text",), bytes: ("blob",),
-}  # fmt: skip
+    bool: ("integer",),
+    int: ("integer",),
+    float: ("real", "integer"),
+    str: ("text",),
+    bytes: ("blob",),
+}
 REPAIR_REMEDY = Sentence(
     "Run `flask cluster agent repair` on this gateway. It renames the file and starts with an empty one. Then choose "
     "Replace on the other gateway, and join from this gateway with the pairing code."
@@ -91,10 +95,17 @@ class StoreFile:
         with self._errors(), self._engine.begin() as connection:
             found = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
             if found > m.SCHEMA_VERSION:
-                raise StoreDamaged(Sentence("The node store %(path)s was written by a later version of the extension. "
-                                            "This gateway stays out of the cluster.", path=self.path),
-                                   Sentence("Install that version again, or start over with this version. "
-                                            "%(repair_remedy)s", repair_remedy=REPAIR_REMEDY))
+                raise StoreDamaged(
+                    Sentence(
+                        "The node store %(path)s was written by a later version of the extension. "
+                        "This gateway stays out of the cluster.",
+                        path=self.path,
+                    ),
+                    Sentence(
+                        "Install that version again, or start over with this version. %(repair_remedy)s",
+                        repair_remedy=REPAIR_REMEDY,
+                    ),
+                )
             if found < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
                 raise damaged(self.path, Sentence("its consistency check failed"))
             if found == m.SCHEMA_VERSION:
@@ -120,8 +131,9 @@ class StoreFile:
             for table in m.Base.metadata.sorted_tables:
                 wrong = or_(*(func.typeof(column).not_in(_storage(column)) for column in table.columns))
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
-                    raise damaged(self.path,
-                                  Sentence("the table %(name)s has a value of the wrong type", name=table.name))
+                    raise damaged(
+                        self.path, Sentence("the table %(name)s has a value of the wrong type", name=table.name)
+                    )
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -168,7 +180,9 @@ class StoreFile:
 
 def _engine(path: Path) -> Engine:
     engine = create_engine(
-        f"sqlite:///{path}", poolclass=StaticPool, connect_args={"check_same_thread": False, "timeout": 5},
+        f"sqlite:///{path}",
+        poolclass=StaticPool,
+        connect_args={"check_same_thread": False, "timeout": 5},
         hide_parameters=True,  # of errors: they may be passwords
     )
 
@@ -195,6 +209,9 @@ def _storage(column: Column[Any]) -> tuple[str, ...]:
 
 def damaged(path: Path, why: str) -> StoreDamaged:
     """Return the error that says what to do with a store that cannot be read."""
-    return StoreDamaged(Sentence("The node store %(path)s is damaged (%(why)s). This gateway stays out of the cluster.",
-                                 path=path, why=why),
-                        REPAIR_REMEDY)
+    return StoreDamaged(
+        Sentence(
+            "The node store %(path)s is damaged (%(why)s). This gateway stays out of the cluster.", path=path, why=why
+        ),
+        REPAIR_REMEDY,
+    )

@@ -127,9 +127,20 @@ class NodeStore(RevisionLog):
         with self._session() as session:
             known = session.get(m.Identity, 1) is not None
             session.scalars(select(m.IdentityMac.mac)).all()
-        _ = (self.node_id if known else "", self.keys(), self.retired_keys(), self.heads(), self.peer(), self.pairing(),
-             self.guide(), self.reserved_term(), self.standing(), self.joining(), self.maintenance_until(),
-             self.peer_macs())  # fmt: skip
+        _ = (
+            self.node_id if known else "",
+            self.keys(),
+            self.retired_keys(),
+            self.heads(),
+            self.peer(),
+            self.pairing(),
+            self.guide(),
+            self.reserved_term(),
+            self.standing(),
+            self.joining(),
+            self.maintenance_until(),
+            self.peer_macs(),
+        )
         if (heads := self.heads()) is not None:
             try:  # with a corrupt key, the peer's messages would be refused
                 heads.applied.verify(self.keys())
@@ -319,7 +330,12 @@ class NodeStore(RevisionLog):
         return self._remember("joining", read)
 
     def begin_joining(
-        self, revision: Revision, keys: Sequence[Key], retired: Sequence[Key], peer: PeerFacts, address: str,
+        self,
+        revision: Revision,
+        keys: Sequence[Key],
+        retired: Sequence[Key],
+        peer: PeerFacts,
+        address: str,
         http_port: int,
     ) -> None:
         """Store the agreed join, before the commit is sent to the peer."""

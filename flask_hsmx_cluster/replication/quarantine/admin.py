@@ -37,8 +37,9 @@ _NOTHING, _ROW, _ARCHIVE = record(), record(row_id=_Number), record(name=_Name)
 _ROWS = record(ids=Annotated[_Ids, Constraint(bool, "a row")])
 _CHANGE = record(row_id=_Number, overwrite=NotRequired[bool], seen=NotRequired[_Name])
 _VALUE = record(row_id=_Number, which=Literal[VALUES], column=_Name, offset=_Number)
-_PAGE = record(after=_Number, limit=_Number, table=_Name, state=Literal[STATES], batch=NotRequired[_Batch],
-               whole=NotRequired[bool])  # fmt: skip
+_PAGE = record(
+    after=_Number, limit=_Number, table=_Name, state=Literal[STATES], batch=NotRequired[_Batch], whole=NotRequired[bool]
+)
 _BULK = record(action=Literal[tuple(ACTIONS)], only=record(table=_Name, batch=_Batch, ids=_Ids, upto=_Number))
 
 
@@ -62,9 +63,7 @@ class DataAdmin(Manager):
     :param look: returns the last known state of this gateway's database.
     """
 
-    def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]
-    ) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]) -> None:
         self._cluster = cluster
         self._rpc = rpc
         self._link = link
@@ -139,17 +138,24 @@ class DataAdmin(Manager):
         known = dict([self._peer_waiting] if self._peer_waiting else [])
         own = self._look().get("quarantined")
         nodes = heads.applied.settings.nodes
-        waiting = {node.node_id: own if node.node_id == self._cluster.node_id else known.get(node.node_id)
-                   for node in nodes}  # fmt: skip
+        waiting = {
+            node.node_id: own if node.node_id == self._cluster.node_id else known.get(node.node_id) for node in nodes
+        }
         return [{"node": node.node_id, "name": node.name, "waiting": waiting[node.node_id]} for node in nodes]
 
     def alarms(self) -> list[Alarm]:
         """Return an alarm for each gateway that has rows waiting."""
         return [
-            Alarm(f"quarantine_{gateway['node'][:8]}", "warning",
-                  Sentence("Changes in quarantine on %(name)s: %(n)s. They never reached the other gateway.",
-                           name=gateway["name"], n=f"{gateway['waiting']:,}"),
-                  Sentence("Open the Quarantine page, then apply each change again or discard it."))
+            Alarm(
+                f"quarantine_{gateway['node'][:8]}",
+                "warning",
+                Sentence(
+                    "Changes in quarantine on %(name)s: %(n)s. They never reached the other gateway.",
+                    name=gateway["name"],
+                    n=f"{gateway['waiting']:,}",
+                ),
+                Sentence("Open the Quarantine page, then apply each change again or discard it."),
+            )
             for gateway in self.quarantine_status()
             if gateway["waiting"]
         ]
@@ -193,8 +199,9 @@ class DataAdmin(Manager):
         before, after = ACTIONS["discard"]
         done = self._link.ask("mark", ids=ids, before=before, after=after)["marked"]
         if done:
-            self._cluster.store.record("discarded", "info",
-                                       Sentence("Quarantined changes discarded: %(n)s", n=f"{done:,}"))
+            self._cluster.store.record(
+                "discarded", "info", Sentence("Quarantined changes discarded: %(n)s", n=f"{done:,}")
+            )
         return {"discarded": done}
 
     def _reapply(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
@@ -221,8 +228,9 @@ class DataAdmin(Manager):
 
     def _require_active(self) -> None:
         if self._cluster.role() != "active":
-            raise RequestRefused(Sentence("This gateway is not active."),
-                                 Sentence("Try again when the failover has finished."))
+            raise RequestRefused(
+                Sentence("This gateway is not active."), Sentence("Try again when the failover has finished.")
+            )
 
     def _reapply_some(self, ids: list[int]) -> Json:
         if self._cluster.role() == "active":
@@ -240,8 +248,11 @@ class DataAdmin(Manager):
 
     def _delete_archive(self, name: str) -> Json:
         gone = self._link.ask("drop_aside", name=name)
-        text = Sentence("Archived data was deleted on this gateway (tables: %(tables)s, rows: %(rows)s)",
-                        tables=gone["tables"], rows=f"{gone['rows']:,}")
+        text = Sentence(
+            "Archived data was deleted on this gateway (tables: %(tables)s, rows: %(rows)s)",
+            tables=gone["tables"],
+            rows=f"{gone['rows']:,}",
+        )
         since = [Sentence("Archived on %(at)s", at=gone["kept_at"])] if gone["kept_at"] else []
         self._cluster.store.record("aside_deleted", "info", text, (Sentence("schema %(name)s", name=name), *since))
         return gone
@@ -270,9 +281,10 @@ def _chosen(**fields: Any) -> Filter:
     """Return the filter of a bulk action. It needs ``ids`` or ``upto``, or it would hit rows that nobody has seen."""
     only = Filter(**fields)
     if not only.ids and not only.upto:
-        raise RequestRefused(Sentence("No change was selected."),
-                             Sentence("Pass the ids of the changes, or pass the newest id that you have seen as "
-                                      "`upto`."))
+        raise RequestRefused(
+            Sentence("No change was selected."),
+            Sentence("Pass the ids of the changes, or pass the newest id that you have seen as `upto`."),
+        )
     return only
 
 
@@ -283,8 +295,10 @@ class DataVerbs:
 
     def _shared(self) -> DataAdmin:
         if self._data_admin is None or not self._data_admin.shared:
-            raise RequestRefused(Sentence("This gateway's database is not shared."),
-                                 Sentence("Run `flask cluster database prepare` as root."))
+            raise RequestRefused(
+                Sentence("This gateway's database is not shared."),
+                Sentence("Run `flask cluster database prepare` as root."),
+            )
         return self._data_admin
 
     def verify(self) -> Json:

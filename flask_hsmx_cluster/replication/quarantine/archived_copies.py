@@ -102,8 +102,10 @@ def _keep(connection: Connection, source: SharedTable, stamp: str) -> None:
         at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
         connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
     # Values of the host's own types are kept as text: the copy must not keep a migration from dropping a type.
-    columns = listed(sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
-                     for name, column in source.every.items())
+    columns = listed(
+        sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
+        for name, column in source.every.items()
+    )
     connection.execute(sql.SQL("CREATE TABLE {} AS SELECT {} FROM {}").format(copy, columns, source.only))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(whole)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
@@ -139,8 +141,10 @@ def drop(connection: Connection, name: str) -> ArchivedCopy:
     if name not in known:
         raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
-        raise RequestRefused(Sentence("This archive cannot be deleted during the initial copy."),
-                             Sentence("Wait for the copy to finish."))
+        raise RequestRefused(
+            Sentence("This archive cannot be deleted during the initial copy."),
+            Sentence("Wait for the copy to finish."),
+        )
     while tables := connection.execute(_TABLES.encode(), (name, DROP_AT_ONCE)).fetchall():
         names = sql.SQL(", ").join(table(name, copy) for _whole, copy, *_size in tables)
         connection.execute(sql.SQL("DROP TABLE {}").format(names))
@@ -159,4 +163,4 @@ def _name(wanted: str) -> str:
     if len(encoded) <= MAX_NAME_LENGTH:
         return wanted
     digest = hashlib.sha256(encoded).hexdigest()[:16]
-    return f"{encoded[:MAX_NAME_LENGTH - 17].decode(errors='ignore')} {digest}"
+    return f"{encoded[: MAX_NAME_LENGTH - 17].decode(errors='ignore')} {digest}"

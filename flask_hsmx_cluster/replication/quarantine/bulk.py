@@ -19,8 +19,10 @@ from .filter import Filter
 
 #: The state of a row before and after each action.
 ACTIONS: Final[dict[str, tuple[str, str]]] = {
-    "reapply": ("kept", "reapplied"), "discard": ("kept", "discarded"), "restore": ("discarded", "kept"),
-}  # fmt: skip
+    "reapply": ("kept", "reapplied"),
+    "discard": ("kept", "discarded"),
+    "restore": ("discarded", "kept"),
+}
 #: Batch sizes for marking rows and for reapplying them.
 MARK_ROWS: Final = 2000
 MAKE_ROWS: Final = 100
@@ -57,9 +59,23 @@ class BulkJob(BackgroundTask):
 
     def __init__(self, actions: BulkActions) -> None:
         super().__init__(
-            "sweep", action="", table="", batch="", chosen=0, under_way=False, began_at="", ended_at="", error="",
-            remedy="", stopped=False, total=0, done=0, unfit=0, reasons=[], left_s=None,
-        )  # fmt: skip
+            "sweep",
+            action="",
+            table="",
+            batch="",
+            chosen=0,
+            under_way=False,
+            began_at="",
+            ended_at="",
+            error="",
+            remedy="",
+            stopped=False,
+            total=0,
+            done=0,
+            unfit=0,
+            reasons=[],
+            left_s=None,
+        )
         self._actions = actions
         self._lock = threading.Lock()
         self._stopping = threading.Event()
@@ -72,14 +88,22 @@ class BulkJob(BackgroundTask):
         only = replace(only, state=ACTIONS[action][0])
         with self._lock:
             if self.under_way():
-                raise RequestRefused(Sentence("Another bulk action is already running on this quarantine."),
-                                     Sentence("Wait for it to finish, or stop it."))  # fmt: skip
+                raise RequestRefused(
+                    Sentence("Another bulk action is already running on this quarantine."),
+                    Sentence("Wait for it to finish, or stop it."),
+                )
             total = int(self._actions.ask("quarantine_count", state=only.state, **only.bulk_arguments())["rows"])
             if not total:
                 raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
-            self._start(lambda: self._work(action, only), action=action, table=only.table, batch=only.batch,
-                        chosen=len(only.ids), total=total)  # fmt: skip
+            self._start(
+                lambda: self._work(action, only),
+                action=action,
+                table=only.table,
+                batch=only.batch,
+                chosen=len(only.ids),
+                total=total,
+            )
         self._thread.join(PROMPT_S)
         with self._lock:  # so that the start is never recorded after the end
             state = self.state()
@@ -111,8 +135,11 @@ class BulkJob(BackgroundTask):
     def _mark_all(self, action: str, only: Filter) -> None:
         last = 0
         while ids := self._next(only, last, MARK_ROWS):
-            found = self._retry(lambda ids=ids: self._actions.ask(  # type: ignore[misc]
-                "mark", ids=ids, before=ACTIONS[action][0], after=ACTIONS[action][1]))
+            found = self._retry(
+                lambda ids=ids: self._actions.ask(  # type: ignore[misc]
+                    "mark", ids=ids, before=ACTIONS[action][0], after=ACTIONS[action][1]
+                )
+            )
             self._report(int(found["marked"]))
             last = ids[-1]
 
@@ -124,14 +151,19 @@ class BulkJob(BackgroundTask):
             found = self._retry(lambda ids=ids: self._actions.make(ids))  # type: ignore[misc]
             # If a reply is lost, the retry finds the rows already applied and reports them as made.
             if not found["made"] and not found["unfit"]:
-                raise RequestRefused(Sentence("The active gateway did not report the result of the changes."),
-                                     Sentence("Try again."))
+                raise RequestRefused(
+                    Sentence("The active gateway did not report the result of the changes."), Sentence("Try again.")
+                )
             if found["made"]:
-                self._retry(lambda found=found: self._actions.ask(  # type: ignore[misc]
-                    "mark", ids=found["made"], before="kept", after="reapplied"))
+                self._retry(
+                    lambda found=found: self._actions.ask(  # type: ignore[misc]
+                        "mark", ids=found["made"], before="kept", after="reapplied"
+                    )
+                )
             for row in found["unfit"]:
-                seen = reasons.setdefault(row["kind"], {"kind": row["kind"], "rows": 0, "example": row["text"],
-                                                         "id": row["id"]})  # fmt: skip
+                seen = reasons.setdefault(
+                    row["kind"], {"kind": row["kind"], "rows": 0, "example": row["text"], "id": row["id"]}
+                )
                 seen["rows"] += 1
             made, unfit = made + len(found["made"]), unfit + len(found["unfit"])
             last = max([last, *found["made"], *(row["id"] for row in found["unfit"])])
@@ -141,8 +173,11 @@ class BulkJob(BackgroundTask):
     def _next(self, only: Filter, after: int, limit: int) -> list[int]:
         if self._stopping.wait(PAUSE_S):
             return []
-        found = self._retry(lambda: self._actions.ask(
-            "quarantine_ids", after=after, limit=limit, state=only.state, **only.bulk_arguments()))
+        found = self._retry(
+            lambda: self._actions.ask(
+                "quarantine_ids", after=after, limit=limit, state=only.state, **only.bulk_arguments()
+            )
+        )
         return [int(row_id) for row_id in found["ids"]]
 
     def _retry(self, step: Callable[[], dict[str, Any]]) -> dict[str, Any]:
@@ -164,13 +199,22 @@ def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
     """Return the event for the start or end of a job: kind, severity, text, evidence."""
     n = f"{state['total' if state['under_way'] else 'done']:,}"
     kind, started, ended = {
-        "reapply": ("reapplied", Sentence("Started to apply quarantined changes again: %(n)s", n=n),
-                    Sentence("Quarantined changes applied again: %(n)s", n=n)),
-        "discard": ("discarded", Sentence("Started to discard quarantined changes: %(n)s", n=n),
-                    Sentence("Quarantined changes discarded: %(n)s", n=n)),
-        "restore": ("restored", Sentence("Started to restore discarded changes: %(n)s", n=n),
-                    Sentence("Discarded changes restored to quarantine: %(n)s", n=n)),
-    }[state["action"]]  # fmt: skip
+        "reapply": (
+            "reapplied",
+            Sentence("Started to apply quarantined changes again: %(n)s", n=n),
+            Sentence("Quarantined changes applied again: %(n)s", n=n),
+        ),
+        "discard": (
+            "discarded",
+            Sentence("Started to discard quarantined changes: %(n)s", n=n),
+            Sentence("Quarantined changes discarded: %(n)s", n=n),
+        ),
+        "restore": (
+            "restored",
+            Sentence("Started to restore discarded changes: %(n)s", n=n),
+            Sentence("Discarded changes restored to quarantine: %(n)s", n=n),
+        ),
+    }[state["action"]]
     selection = [
         Sentence("selected: %(n)s", n=f"{state['chosen']:,}") if state["chosen"] else "",
         Sentence("table %(table)s", table=state["table"]) if state["table"] else "",
@@ -178,13 +222,20 @@ def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
     ]
     if state["under_way"]:
         return kind, "info", joined([started, *selection], "; "), ()
-    text = joined([
-        ended, *selection,
-        Sentence("still in quarantine because of conflicts: %(n)s", n=f"{state['unfit']:,}") if state["unfit"] else "",
-        Sentence("the action was stopped") if state["stopped"] else "",
-        Sentence("the action then failed") if state["error"] else "",
-    ], "; ")  # fmt: skip
+    text = joined(
+        [
+            ended,
+            *selection,
+            Sentence("still in quarantine because of conflicts: %(n)s", n=f"{state['unfit']:,}")
+            if state["unfit"]
+            else "",
+            Sentence("the action was stopped") if state["stopped"] else "",
+            Sentence("the action then failed") if state["error"] else "",
+        ],
+        "; ",
+    )
     evidence = tuple(
         Sentence("Conflicts: %(n)s, for example: %(example)s", n=f"{reason['rows']:,}", example=reason["example"])
-        for reason in state["reasons"])
+        for reason in state["reasons"]
+    )
     return (kind, "warning", text, (state["error"], *evidence)) if state["error"] else (kind, "info", text, evidence)

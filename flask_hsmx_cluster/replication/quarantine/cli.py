@@ -73,8 +73,12 @@ def node_of(name: str) -> str:
 
 
 @partial(command, group=database)
-@click.option("--after", type=int_range(VERBS["quarantine"].arguments["after"]), default=0,
-              help="Start after the change with this id.")
+@click.option(
+    "--after",
+    type=int_range(VERBS["quarantine"].arguments["after"]),
+    default=0,
+    help="Start after the change with this id.",
+)
 @click.option("--table", default="", help="Only changes to this table.")
 @click.option("--state", type=click.Choice([*ROW_STATES, "all"]), default="kept")
 @click.option("--row", type=_ROW_ID, help="Show the change with this id, with its values.")
@@ -190,7 +194,13 @@ def restore(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> 
 
 
 def _run_bulk(
-    action: str, row_ids: tuple[int, ...], name: str, as_json: bool, everything: bool, table: str, rejoin: str,
+    action: str,
+    row_ids: tuple[int, ...],
+    name: str,
+    as_json: bool,
+    everything: bool,
+    table: str,
+    rejoin: str,
     yes: bool,
 ) -> None:
     node = node_of(name)
@@ -200,8 +210,9 @@ def _run_bulk(
         wording = quarantine_words.actions()[action]
         listed = call("quarantine", **Filter(node, wording.state, table, rejoin, limit=1).page_arguments())
         if not listed["total"]:
-            raise RequestRefused("There is no such change in quarantine.",
-                                 "`flask cluster database quarantine` lists the changes.")
+            raise RequestRefused(
+                "There is no such change in quarantine.", "`flask cluster database quarantine` lists the changes."
+            )
         if not yes:
             say(wording.effect, err=True)
             click.confirm(quarantine_words.question(action, listed["total"]), abort=True, err=True)
@@ -243,8 +254,9 @@ def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
     if delete:
         kept = next((archive for archive in found["sets"] if archive["name"] == delete), None)
         if kept is None:
-            raise RequestRefused("There is no archived data with that name.",
-                                 "`flask cluster database aside` lists the archives.")
+            raise RequestRefused(
+                "There is no archived data with that name.", "`flask cluster database aside` lists the archives."
+            )
         if not yes:
             click.confirm(f"Delete {quarantine_words.amount(kept)} permanently?", abort=True, err=True)
         gone = call("aside_delete", name=delete, node=node)

@@ -15,9 +15,22 @@ if TYPE_CHECKING:  # the agent and the web app do not load psycopg
 LONGEST = 80
 #: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
 _NAMES = (
-    "code", "name", "fullname", "displayname", "username", "login", "lastname", "title", "label", "hostname", "email",
-    "mail", "mac", "macaddress", "address",
-)  # fmt: skip
+    "code",
+    "name",
+    "fullname",
+    "displayname",
+    "username",
+    "login",
+    "lastname",
+    "title",
+    "label",
+    "hostname",
+    "email",
+    "mail",
+    "mac",
+    "macaddress",
+    "address",
+)
 _SECRET = re.compile(
     r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
     r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"
@@ -58,8 +71,11 @@ def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]
     plain = {name.lower().replace("_", "").removeprefix(prefix): name for name in texts}
-    unique = [index.columns for index in sorted(table.indexes, key=lambda index: (not index.primary, index.name))
-              if index.unique and index.plain and not set(index.columns).isdisjoint(texts)]
+    unique = [
+        index.columns
+        for index in sorted(table.indexes, key=lambda index: (not index.primary, index.name))
+        if index.unique and index.plain and not set(index.columns).isdisjoint(texts)
+    ]
     names = [name for name in _NAMES if name in plain]
     # Many rows may have the same code, such as a status code.
     for name in sorted(names, key=lambda name: name == "code" and (plain[name],) not in unique):

@@ -53,12 +53,24 @@ class ReapplyConflict(DataConflict):
     """A quarantined change conflicts with the active gateway's data; nothing was changed."""
 
     def __init__(
-        self, kind: Kind, kept: QuarantinedRow, *, present: Values | None = None, base: Values | None = None,
+        self,
+        kind: Kind,
+        kept: QuarantinedRow,
+        *,
+        present: Values | None = None,
+        base: Values | None = None,
         detail: str = "",
     ) -> None:
         message, remedy = _explain(kind, label.name_of(vars(kept)), detail)
-        super().__init__(message, remedy, kind=kind, wanted=kept.new_row, present=present, base=base,
-                         seen="" if present is None else _digest(present))
+        super().__init__(
+            message,
+            remedy,
+            kind=kind,
+            wanted=kept.new_row,
+            present=present,
+            base=base,
+            seen="" if present is None else _digest(present),
+        )
 
 
 def _explain(kind: Kind, name: str, detail: str) -> tuple[str, str]:
@@ -67,16 +79,24 @@ def _explain(kind: Kind, name: str, detail: str) -> tuple[str, str]:
     return {
         "changed": (Sentence("%(name)s was also changed on the active gateway.", name=name), compare),
         "exists": (Sentence("%(name)s exists on the active gateway with other values.", name=name), compare),
-        "gone": (Sentence("%(name)s no longer exists on the active gateway.", name=name),
-                 Sentence("Discard this change, or enter the row again.")),
-        "unique": (Sentence("%(name)s has a unique value that another row uses on the active gateway.", name=name),
-                   Sentence("Change or delete that row first.")),
-        "reference": (Sentence("%(name)s violates a reference between rows: %(detail)s", name=name, detail=detail),
-                      Sentence("Apply or delete the other row first.")),
-        "rule": (Sentence("%(name)s violates a constraint of the table: %(detail)s", name=name, detail=detail),
-                 Sentence("Enter the row again with valid values.")),
+        "gone": (
+            Sentence("%(name)s no longer exists on the active gateway.", name=name),
+            Sentence("Discard this change, or enter the row again."),
+        ),
+        "unique": (
+            Sentence("%(name)s has a unique value that another row uses on the active gateway.", name=name),
+            Sentence("Change or delete that row first."),
+        ),
+        "reference": (
+            Sentence("%(name)s violates a reference between rows: %(detail)s", name=name, detail=detail),
+            Sentence("Apply or delete the other row first."),
+        ),
+        "rule": (
+            Sentence("%(name)s violates a constraint of the table: %(detail)s", name=name, detail=detail),
+            Sentence("Enter the row again with valid values."),
+        ),
         "schema": (Sentence("%(name)s no longer fits the table: %(detail)s", name=name, detail=detail), export),
-    }[kind]  # fmt: skip
+    }[kind]
 
 
 @dataclass(frozen=True)
@@ -102,8 +122,10 @@ def request(source: Connection, row_id: int) -> Request:
         if kept.state == "discarded":
             raise RequestRefused(Sentence("This change has been discarded."), Sentence("Restore it first."))
         if kept.operation == "truncate" or not kept.key:
-            raise RequestRefused(Sentence("Emptying a whole table cannot be applied again."),
-                                 Sentence("Delete the rows on the active gateway."))
+            raise RequestRefused(
+                Sentence("Emptying a whole table cannot be applied again."),
+                Sentence("Delete the rows on the active gateway."),
+            )
         return Request(kept, () if kept.operation == "insert" else tuple(_bases(source, kept, BASES_SIZE)))
 
 
@@ -123,8 +145,10 @@ def make(
     kept = wanted.kept
     declared = scope.find(kept.schema_name, kept.table_name)
     if declared is None or declared.kind == "local":
-        raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=kept.table_name),
-                             Sentence("Export the row and enter it again."))
+        raise RequestRefused(
+            Sentence("The table %(table_name)s is not shared.", table_name=kept.table_name),
+            Sentence("Export the row and enter it again."),
+        )
     if kept.source_node == active_id:
         swap: Callable[[Values], Values] = dict
     else:
@@ -141,8 +165,13 @@ def _bases(source: Connection, kept: QuarantinedRow, most: int) -> list[Values]:
 
     :param most: limit in characters; intermediate versions are dropped to meet it.
     """
-    wanted = {"key": Jsonb(kept.key), "id": kept.id, "batch": kept.batch, "schema": kept.schema_name,
-              "table": kept.table_name}  # fmt: skip
+    wanted = {
+        "key": Jsonb(kept.key),
+        "id": kept.id,
+        "batch": kept.batch,
+        "schema": kept.schema_name,
+        "table": kept.table_name,
+    }
     first: list[Values] = []
     last: deque[tuple[int, Values]] = deque()
     current: Values | None = None
@@ -185,7 +214,12 @@ class _Change:
     """One change that is being reapplied."""
 
     def __init__(
-        self, active: Connection, kept: QuarantinedRow, bases: list[Values], overwrite: bool, seen: str,
+        self,
+        active: Connection,
+        kept: QuarantinedRow,
+        bases: list[Values],
+        overwrite: bool,
+        seen: str,
         declared: tuple[str, ...],
     ) -> None:
         self._active = active
@@ -252,7 +286,8 @@ class _Change:
     def _find(self, values: Values) -> _Present | None:
         """Return the row that has these values, locked."""
         query = sql.SQL("SELECT tableoid, ctid::text, {} FROM {} WHERE {} LIMIT 1 FOR UPDATE").format(
-            identifiers(self._table.columns), self._table.only, sql.SQL(" AND ").join(map(self._has, values.items())))
+            identifiers(self._table.columns), self._table.only, sql.SQL(" AND ").join(map(self._has, values.items()))
+        )
         with self._active.cursor() as cursor:
             cursor.execute(query)
             result = cursor.pgresult
@@ -267,8 +302,11 @@ class _Change:
         self._execute("INSERT INTO {into} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({values})", values=new)
 
     def _update(self, present: _Present, new: Values) -> None:
-        changed = {name: value for name, value in new.items()
-                   if present.values.get(name) != value and not self._table.every[name].fixed}
+        changed = {
+            name: value
+            for name, value in new.items()
+            if present.values.get(name) != value and not self._table.every[name].fixed
+        }
         if changed:
             self._execute("UPDATE {table} SET ({columns}) = ROW ({values}) WHERE {where}", present, changed)
 
@@ -277,10 +315,15 @@ class _Change:
         where: sql.Composable = sql.SQL("false")
         if present is not None:
             where = sql.SQL("tableoid = {} AND ctid = {}::tid").format(*map(sql.Literal, present.where))
-        self._active.execute(sql.SQL(statement).format(
-            table=self._table.only, into=self._table.identifier, columns=identifiers(values), where=where,
-            values=listed(map(sql.Literal, values.values())),
-        ))  # fmt: skip
+        self._active.execute(
+            sql.SQL(statement).format(
+                table=self._table.only,
+                into=self._table.identifier,
+                columns=identifiers(values),
+                where=where,
+                values=listed(map(sql.Literal, values.values())),
+            )
+        )
 
     def _has(self, pair: tuple[str, str | None]) -> sql.Composed:
         """Return the condition that a column has a value. Only that of a unique index is sure to have an operator."""
@@ -299,7 +342,12 @@ class _Change:
         return None
 
     def _conflict(
-        self, kind: Kind, present: _Present | None = None, *, base: Values | None = None, detail: str = "",
+        self,
+        kind: Kind,
+        present: _Present | None = None,
+        *,
+        base: Values | None = None,
+        detail: str = "",
     ) -> ReapplyConflict:
         values = None if present is None else present.values
         return ReapplyConflict(kind, self._kept, present=values, base=base, detail=detail)

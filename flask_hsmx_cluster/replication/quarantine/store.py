@@ -151,8 +151,11 @@ class QuarantinedRow:
     def as_dict(self) -> dict[str, object]:
         """Return the form for JSON."""
         plain = dict(vars(self))
-        return plain | {"batch": str(self.batch), "committed_at": self.committed_at.isoformat(),
-                        "kept_at": self.kept_at.isoformat()}  # fmt: skip
+        return plain | {
+            "batch": str(self.batch),
+            "committed_at": self.committed_at.isoformat(),
+            "kept_at": self.kept_at.isoformat(),
+        }
 
 
 # Reading a slot ----------------------------------------------------------------------------------------------------
@@ -162,7 +165,8 @@ def peek(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
     """Return the query that reads a slot's messages up to a position without consuming them."""
     return sql.SQL(
         "SELECT data FROM pg_logical_slot_peek_binary_changes({}, {}, NULL, 'proto_version', '1', "
-        "'publication_names', {})").format(slot, upto, ",".join(publications))
+        "'publication_names', {})"
+    ).format(slot, upto, ",".join(publications))
 
 
 class Changes:
@@ -298,10 +302,19 @@ class _Writer:
             table = self._changes.table(relation)
             name = (table.schema, table.name) if table else (relation.schema, relation.table)
             values = _values(change, relation, table.key if table else None)
-            self._waiting.append([
-                self._batch, self._source.node, self._source.term, begin.xid, _UNKNOWN_END, begin.committed_at,
-                *name, *values, "",
-            ])  # fmt: skip
+            self._waiting.append(
+                [
+                    self._batch,
+                    self._source.node,
+                    self._source.term,
+                    begin.xid,
+                    _UNKNOWN_END,
+                    begin.committed_at,
+                    *name,
+                    *values,
+                    "",
+                ]
+            )
             self._size += sum(len(value) for row in values[1:] if row for value in row.obj.values() if value)
         if len(self._waiting) >= WRITE_ROWS or self._size >= WRITE_BYTES:
             self._written_early = True
@@ -420,9 +433,12 @@ def _columns(longest: int) -> str:
 
 def _where(only: Filter) -> tuple[str, list[object]]:
     conditions: dict[str, object] = {
-        "state = %s": only.state, "%s IN (table_name, schema_name || '.' || table_name)": only.table,
-        "batch = %s::uuid": only.batch, "id = ANY(%s)": list(only.ids), "id <= %s": only.upto,
-    }  # fmt: skip
+        "state = %s": only.state,
+        "%s IN (table_name, schema_name || '.' || table_name)": only.table,
+        "batch = %s::uuid": only.batch,
+        "id = ANY(%s)": list(only.ids),
+        "id <= %s": only.upto,
+    }
     used = {condition: value for condition, value in conditions.items() if value}
     # Rows of the cluster's own tables are hidden: only the resync needs them.
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())

@@ -22,9 +22,24 @@ from .label import name_of
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (
-    "id", "text", "schema_name", "table_name", "operation", "committed_at", "kept_at", "state", "note", "key",
-    "new_row", "old_row", "shortened", "source_node", "term", "end_lsn", "batch",
-)  # fmt: skip
+    "id",
+    "text",
+    "schema_name",
+    "table_name",
+    "operation",
+    "committed_at",
+    "kept_at",
+    "state",
+    "note",
+    "key",
+    "new_row",
+    "old_row",
+    "shortened",
+    "source_node",
+    "term",
+    "end_lsn",
+    "batch",
+)
 #: Longest value shown in a table, characters.
 SHOWN = 300
 #: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
@@ -48,7 +63,10 @@ class RowWords:
 
 def state(name: str) -> str:
     return {
-        "kept": _("waiting"), "reapplied": _("applied again"), "discarded": _("discarded"), "": _("all"),
+        "kept": _("waiting"),
+        "reapplied": _("applied again"),
+        "discarded": _("discarded"),
+        "": _("all"),
     }.get(name, name)
 
 
@@ -60,9 +78,11 @@ def change(row: dict[str, Any]) -> str:
             return _("%(name)s existed on one gateway only", name=name)
         return _("%(name)s differed between the gateways", name=name)
     return {
-        "insert": _("%(name)s created", name=name), "update": _("%(name)s changed", name=name),
-        "delete": _("%(name)s deleted", name=name), "truncate": _("%(name)s: all rows deleted", name=name),
-    }.get(row["operation"], name)  # fmt: skip
+        "insert": _("%(name)s created", name=name),
+        "update": _("%(name)s changed", name=name),
+        "delete": _("%(name)s deleted", name=name),
+        "truncate": _("%(name)s: all rows deleted", name=name),
+    }.get(row["operation"], name)
 
 
 def note(stored: str) -> str:
@@ -144,9 +164,14 @@ def progress(state: dict[str, Any]) -> Comparison:
     step = state["progress"]
     if step is None:
         return Comparison(_("Starting."), 0, 0)
-    text = _("Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows in total.", n=step["tables_done"] + 1,
-             tables=step["tables"], table=step["table"], done=number(step["all_rows"]),
-             total=number(step["all_expected"]))
+    text = _(
+        "Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows in total.",
+        n=step["tables_done"] + 1,
+        tables=step["tables"],
+        table=step["table"],
+        done=number(step["all_rows"]),
+        total=number(step["all_expected"]),
+    )
     if step.get("left_s") is not None:
         text += " " + _("About %(time)s left.", time=words.duration(step["left_s"]))
     return Comparison(text, step["all_rows"], step["all_expected"])
@@ -162,8 +187,13 @@ def outcome(table: dict[str, Any]) -> str:
     if table["incomplete"]:
         found.append(_("the rest was not compared"))
     if table["unsettled"]:
-        found.append(ngettext("%(n)s row changed too often to be compared",
-                              "%(n)s rows changed too often to be compared", table["unsettled"]))
+        found.append(
+            ngettext(
+                "%(n)s row changed too often to be compared",
+                "%(n)s rows changed too often to be compared",
+                table["unsettled"],
+            )
+        )
     return ", ".join(found)
 
 
@@ -193,17 +223,28 @@ class ActionWords:
 def actions() -> dict[str, ActionWords]:
     """Return the wording of each bulk action."""
     return {
-        "reapply": ActionWords("kept", _("Apply all again …"), _("Apply again"),
-                               _("The changes are applied on the active gateway in their original order. If a row has "
-                                 "changed there since, it is not overwritten: the change stays in quarantine and is "
-                                 "listed with the reason."),
-                               danger=False),
+        "reapply": ActionWords(
+            "kept",
+            _("Apply all again …"),
+            _("Apply again"),
+            _(
+                "The changes are applied on the active gateway in their original order. If a row has "
+                "changed there since, it is not overwritten: the change stays in quarantine and is "
+                "listed with the reason."
+            ),
+            danger=False,
+        ),
         "discard": ActionWords(
-            "kept", _("Discard all …"), _("Discard"),
-            _("Discarded changes are not applied. You can still list, export and restore them."), danger=True),
+            "kept",
+            _("Discard all …"),
+            _("Discard"),
+            _("Discarded changes are not applied. You can still list, export and restore them."),
+            danger=True,
+        ),
         "restore": ActionWords(
-            "discarded", _("Restore all …"), _("Restore"), _("Restored changes return to quarantine."), danger=False),
-    }  # fmt: skip
+            "discarded", _("Restore all …"), _("Restore"), _("Restored changes return to quarantine."), danger=False
+        ),
+    }
 
 
 def question(action: str, total: int) -> str:
@@ -242,8 +283,11 @@ def swept(state: dict[str, Any]) -> str:
     """Describe the outcome of a bulk job."""
     text = done(state["action"], state["done"])
     if state["unfit"]:
-        text += " " + ngettext("%(n)s change has a conflict and stays in quarantine.",
-                               "%(n)s changes have conflicts and stay in quarantine.", state["unfit"])
+        text += " " + ngettext(
+            "%(n)s change has a conflict and stays in quarantine.",
+            "%(n)s changes have conflicts and stay in quarantine.",
+            state["unfit"],
+        )
     if state["stopped"]:
         text += " " + _("The action was stopped.")
     return text
@@ -292,12 +336,13 @@ def _every_row(call: Call, only: Filter, page: dict[str, Any]) -> Iterator[dict[
 def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
     """Return a row with its shortened values fetched in full."""
     values = {
-        which: row[which] and {
+        which: row[which]
+        and {
             column: _value(row["id"], which, column, piece) if value and value.endswith("…") else value
             for column, value in row[which].items()
         }
         for which in VALUES
-    }  # fmt: skip
+    }
     return {**row, **values, "shortened": False}
 
 

@@ -66,10 +66,18 @@ def page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) 
     if only.whole:
         return page
     tables = [{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))]
-    batches = [{"batch": batch, "kept_at": at.isoformat(), "rows": count}
-               for batch, at, count in own.execute(_BATCHES, (only.state, only.state))]  # fmt: skip
-    return {**page, "total": store.count(own, only), "waiting": store.waiting(own), "tables": tables,
-            "batches": batches, "newest": store.newest(own)}  # fmt: skip
+    batches = [
+        {"batch": batch, "kept_at": at.isoformat(), "rows": count}
+        for batch, at, count in own.execute(_BATCHES, (only.state, only.state))
+    ]
+    return {
+        **page,
+        "total": store.count(own, only),
+        "waiting": store.waiting(own),
+        "tables": tables,
+        "batches": batches,
+        "newest": store.newest(own),
+    }
 
 
 def single(own: Connection, row_id: int, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
@@ -79,8 +87,9 @@ def single(own: Connection, row_id: int, names: Mapping[str, str], scope: Scope)
     """
     found = store.row(own, row_id, WHOLE_BYTES + 1)
     if found is None or found.schema_name == SCHEMA:
-        raise RequestRefused(Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id),
-                             Sentence("Reload the list."))
+        raise RequestRefused(
+            Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id), Sentence("Reload the list.")
+        )
     return row_json(store.Labels(own, scope).add(found), names, WHOLE_BYTES)
 
 
@@ -95,8 +104,10 @@ def row_json(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[s
     shortened = len(json.dumps(values)) > most
     if shortened:
         longest = max(16, most // (_WIDEST * count))
-        values = {name: columns and {column: clip(value, longest) for column, value in columns.items()}
-                  for name, columns in ((name, getattr(row, name)) for name in values)}  # fmt: skip
+        values = {
+            name: columns and {column: clip(value, longest) for column, value in columns.items()}
+            for name, columns in ((name, getattr(row, name)) for name in values)
+        }
     return {**fields, **values, "shortened": shortened, "text": store.describe(row, names)}
 
 

@@ -140,10 +140,21 @@ def quarantine() -> Answer:
         if found is not None and gateway["node"] == node:
             gateway["waiting"] = found["waiting"]
     return page(
-        "quarantine", status=status, gateways=gateways, node=node, name=name_of(gateways, node), table=only.table,
-        of=only.state, batch=only.batch, after=only.after, found=found, problem=problem, swept=swept,
-        say=quarantine_words, form=forms.ActionForm(formdata=None),
-    )  # fmt: skip
+        "quarantine",
+        status=status,
+        gateways=gateways,
+        node=node,
+        name=name_of(gateways, node),
+        table=only.table,
+        of=only.state,
+        batch=only.batch,
+        after=only.after,
+        found=found,
+        problem=problem,
+        swept=swept,
+        say=quarantine_words,
+        form=forms.ActionForm(formdata=None),
+    )
 
 
 @needs("view")
@@ -152,9 +163,15 @@ def quarantine_row() -> Answer:
     status, node, row = call("status"), request.args.get("node", ""), row_id(request.args.get("id"))
     found = call("quarantine_row", row_id=row, node=node)
     return page(
-        "quarantine_row", status=status, node=node, name=name_of(gateways_of(status), node), row=found,
-        lines=quarantine_words.lines(found), say=quarantine_words, form=forms.ActionForm(formdata=None),
-    )  # fmt: skip
+        "quarantine_row",
+        status=status,
+        node=node,
+        name=name_of(gateways_of(status), node),
+        row=found,
+        lines=quarantine_words.lines(found),
+        say=quarantine_words,
+        form=forms.ActionForm(formdata=None),
+    )
 
 
 @needs("administer")
@@ -167,8 +184,9 @@ def reapply() -> Answer:
     if sure and not form.sure.data:
         form.sure.errors = [_("Tick this box to overwrite the current row.")]
     try:
-        reply = call("reapply", row_id=row, node=node, overwrite=sure and bool(form.sure.data),
-                     seen=form.seen.data or "")
+        reply = call(
+            "reapply", row_id=row, node=node, overwrite=sure and bool(form.sure.data), seen=form.seen.data or ""
+        )
     except DataConflict as found:
         return _conflict_page(found, form, row, node)
     show_message(quarantine_words.applied(reply))
@@ -178,13 +196,19 @@ def reapply() -> Answer:
 def _conflict_page(found: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
     status = call("status")
     shown = call("quarantine_row", row_id=row, node=node)
-    fresh = ReapplyForm(formdata=None, data={
-        "row_id": str(row), "node": node, "overwrite": "1", "seen": found.seen})
+    fresh = ReapplyForm(formdata=None, data={"row_id": str(row), "node": node, "overwrite": "1", "seen": found.seen})
     fresh.sure.errors = list(form.sure.errors)
     return page(
-        "quarantine_conflict", status=status, error=found, row=shown, node=node, form=fresh,
-        lines=quarantine_words.conflict(found), active=active_name(status), say=quarantine_words,
-    ), 409  # fmt: skip
+        "quarantine_conflict",
+        status=status,
+        error=found,
+        row=shown,
+        node=node,
+        form=fresh,
+        lines=quarantine_words.conflict(found),
+        active=active_name(status),
+        say=quarantine_words,
+    ), 409
 
 
 @needs("view")
@@ -232,8 +256,14 @@ def verify_progress() -> Answer:
 def _comparison() -> dict[str, Any]:
     state, problem = _try_call("verified")
     going = quarantine_words.progress(state) if state and state["under_way"] else None
-    return {"compared": state, "going": going, "problem": problem, "say": quarantine_words,
-            "may": extension().allows("administer"), "form": forms.ActionForm(formdata=None)}
+    return {
+        "compared": state,
+        "going": going,
+        "problem": problem,
+        "say": quarantine_words,
+        "may": extension().allows("administer"),
+        "form": forms.ActionForm(formdata=None),
+    }
 
 
 # ---- archived copies ----
@@ -247,9 +277,15 @@ def aside() -> Answer:
     node = request.args.get("node") or status["node"]["id"]
     found, problem = _try_call("aside", node=node)
     return page(
-        "aside", status=status, gateways=gateways, node=node, name=name_of(gateways, node), found=found,
-        problem=problem, say=quarantine_words,
-    )  # fmt: skip
+        "aside",
+        status=status,
+        gateways=gateways,
+        node=node,
+        name=name_of(gateways, node),
+        found=found,
+        problem=problem,
+        say=quarantine_words,
+    )
 
 
 @needs("administer")
@@ -276,8 +312,15 @@ def _delete_page(form: AsideForm, node: str, name: str) -> Answer:
     kept = next((archive for archive in call("aside", node=node)["sets"] if archive["name"] == name), None)
     if kept is None:
         raise RequestRefused(_("There is no archived data with that name."), _("Reload the list."))
-    return page("aside_delete", status=status, node=node, name=name_of(gateways_of(status), node), kept=kept, form=form,
-                say=quarantine_words)
+    return page(
+        "aside_delete",
+        status=status,
+        node=node,
+        name=name_of(gateways_of(status), node),
+        kept=kept,
+        form=form,
+        say=quarantine_words,
+    )
 
 
 # ---- bulk actions ----
@@ -300,10 +343,19 @@ def sweep_page() -> Answer:
     if not total:
         raise RequestRefused(_("There is no such change in quarantine."), _("Reload the list."))
     return page(
-        "sweep", status=status, node=node, name=name_of(gateways_of(status), node), action=action, wording=wording,
-        kept_at=kept_at, **only.bulk_arguments(), named=named, total=total, say=quarantine_words,
+        "sweep",
+        status=status,
+        node=node,
+        name=name_of(gateways_of(status), node),
+        action=action,
+        wording=wording,
+        kept_at=kept_at,
+        **only.bulk_arguments(),
+        named=named,
+        total=total,
+        say=quarantine_words,
         form=forms.ActionForm(formdata=None),
-    )  # fmt: skip
+    )
 
 
 @needs("administer")
@@ -334,8 +386,14 @@ def sweep_progress() -> Answer:
     """Return the part of the page that changes."""
     node = request.args.get("node", "")
     return render_template(
-        "hsmx_cluster/parts/sweep.html", words=words, say=quarantine_words, node=node, swept=call("swept", node=node),
-        may=extension().allows("administer"), form=forms.ActionForm(formdata=None))
+        "hsmx_cluster/parts/sweep.html",
+        words=words,
+        say=quarantine_words,
+        node=node,
+        swept=call("swept", node=node),
+        may=extension().allows("administer"),
+        form=forms.ActionForm(formdata=None),
+    )
 
 
 def _action(action: str) -> tuple[str, quarantine_words.ActionWords]:

@@ -21,18 +21,28 @@ from . import blueprint
 class UploadForm(FlaskForm):  # type: ignore[misc]
     """A certificate from elsewhere."""
 
-    pem = TextAreaField("Certificate, chain and key (PEM)", [
-        InputRequired("Paste the certificate and its key."), Length(max=https.MOST, message="This is too long."),
-    ], render_kw={"rows": 5, "spellcheck": "false", "autocomplete": "off", "class": "code"})
+    pem = TextAreaField(
+        "Certificate, chain and key (PEM)",
+        [
+            InputRequired("Paste the certificate and its key."),
+            Length(max=https.MOST, message="This is too long."),
+        ],
+        render_kw={"rows": 5, "spellcheck": "false", "autocomplete": "off", "class": "code"},
+    )
 
 
 class MakeForm(FlaskForm):  # type: ignore[misc]
     """A certificate that the gateway signs itself."""
 
-    name = StringField("Name", [
-        InputRequired("Enter a name."), Length(max=253),
-        Regexp(r"^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$", message="Letters, digits, dots and dashes."),
-    ], default="wifi.seeblick.example")
+    name = StringField(
+        "Name",
+        [
+            InputRequired("Enter a name."),
+            Length(max=253),
+            Regexp(r"^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$", message="Letters, digits, dots and dashes."),
+        ],
+        default="wifi.seeblick.example",
+    )
     days = IntegerField("Good for, days", [InputRequired("Enter a number."), NumberRange(1, 3650)], default=365)
 
 
@@ -71,10 +81,13 @@ def _page(upload: Any = None, make: Any = None) -> str:
     rows = db.session.scalars(select(Certificate).order_by(Certificate.valid_until)).all()
     own = current_app.config["FIRMWARE_HTTPS_PORT"]
     return render_template(
-        "firmware/certificates.html", rows=[(row, days_left(row.valid_until)) for row in rows], own=own,
+        "firmware/certificates.html",
+        rows=[(row, days_left(row.valid_until)) for row in rows],
+        own=own,
         in_force=https.shown(_state(), https.IN_FORCE) if own else None,
         installed=https.shown(_state(), https.INSTALLED) if own else None,
-        upload=upload or UploadForm(formdata=None), make=make or MakeForm(formdata=None),
+        upload=upload or UploadForm(formdata=None),
+        make=make or MakeForm(formdata=None),
     )
 
 

@@ -29,8 +29,9 @@ class VoucherForm(FlaskForm):  # type: ignore[misc]
     """A batch of vouchers."""
 
     count = IntegerField("How many", [InputRequired("Enter a number."), NumberRange(1, 50)], default=5)
-    hours = SelectField("Valid for", coerce=int, default=24,
-                        choices=titled({4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"}))
+    hours = SelectField(
+        "Valid for", coerce=int, default=24, choices=titled({4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"})
+    )
     devices = IntegerField("Devices per voucher", [InputRequired("Enter a number."), NumberRange(1, 10)], default=2)
     note = StringField("Note", [Length(max=60)], render_kw={"placeholder": "Conference, Monday"})
 
@@ -81,9 +82,7 @@ def guests() -> ResponseReturnValue:
     total = db.session.scalar(select(func.count()).select_from(query.subquery())) or 0
     pages = max(1, -(-total // PAGE))
     page = min(page, pages)
-    rows = db.session.scalars(
-        query.order_by(Guest.room, Guest.name).offset((page - 1) * PAGE).limit(PAGE)
-    ).all()
+    rows = db.session.scalars(query.order_by(Guest.room, Guest.name).offset((page - 1) * PAGE).limit(PAGE)).all()
     return render_template(
         "firmware/guests.html", rows=rows, words=words, state=state, page=page, pages=pages, total=total
     )
@@ -96,8 +95,14 @@ def vouchers() -> ResponseReturnValue:
         codes = [_new_code() for _ in range(form.count.data)]
         now = datetime.now().replace(microsecond=0)
         db.session.add_all(
-            Voucher(code=code, hours=form.hours.data, devices=form.devices.data, note=form.note.data or "",
-                    state="unused", created_at=now)
+            Voucher(
+                code=code,
+                hours=form.hours.data,
+                devices=form.devices.data,
+                note=form.note.data or "",
+                state="unused",
+                created_at=now,
+            )
             for code in codes
         )
         db.session.commit()

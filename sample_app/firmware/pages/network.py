@@ -39,9 +39,15 @@ def network_settings() -> ResponseReturnValue:
         typed = {port.name: "\n".join(stated.get(port.name) or _shown(port, saved)) for port in ports}
     result = _result()
     return render_template(
-        "firmware/network.html", form=form, ports=ports, typed=typed, problem=problem or damage, result=result,
+        "firmware/network.html",
+        form=form,
+        ports=ports,
+        typed=typed,
+        problem=problem or damage,
+        result=result,
         pending=saved is not None and (result is None or result.revision < saved.revision),
-        reached=_reached(ports), stated=stated,
+        reached=_reached(ports),
+        stated=stated,
     ), 422 if problem else 200
 
 

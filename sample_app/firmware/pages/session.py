@@ -17,10 +17,16 @@ from . import blueprint
 class LoginForm(FlaskForm):  # type: ignore[misc]
     """User and password."""
 
-    user = StringField("User", [InputRequired("Enter a user."), Length(max=40)],
-                       render_kw={"autocomplete": "username", "autofocus": True, "autocapitalize": "none"})
-    password = PasswordField("Password", [InputRequired("Enter the password."), Length(max=200)],
-                             render_kw={"autocomplete": "current-password"})
+    user = StringField(
+        "User",
+        [InputRequired("Enter a user."), Length(max=40)],
+        render_kw={"autocomplete": "username", "autofocus": True, "autocapitalize": "none"},
+    )
+    password = PasswordField(
+        "Password",
+        [InputRequired("Enter the password."), Length(max=200)],
+        render_kw={"autocomplete": "current-password"},
+    )
 
 
 @blueprint.route("/login", methods=["GET", "POST"])

@@ -42,21 +42,37 @@ MAX_RULES = firewall_rules.MAX_RULES
 class LanguageForm(FlaskForm):  # type: ignore[misc]
     """Language and formats."""
 
-    interface = SelectField("Language of these pages", choices=titled(
-        {"en": "English", "de": "Deutsch", "fr": "Français", "it": "Italiano"}
-    ))
+    interface = SelectField(
+        "Language of these pages",
+        choices=titled({"en": "English", "de": "Deutsch", "fr": "Français", "it": "Italiano"}),
+    )
     date_format = SelectField("Dates", choices=["31.12.2026", "31/12/2026", "12/31/2026", "2026-12-31"])
-    time_zone = SelectField("Time zone", choices=["Europe/Zurich", "Europe/Berlin", "Europe/London", "Europe/Paris",
-                                                  "America/New_York", "Asia/Tokyo", "UTC"])
+    time_zone = SelectField(
+        "Time zone",
+        choices=[
+            "Europe/Zurich",
+            "Europe/Berlin",
+            "Europe/London",
+            "Europe/Paris",
+            "America/New_York",
+            "Asia/Tokyo",
+            "UTC",
+        ],
+    )
 
 
 class LicenceForm(FlaskForm):  # type: ignore[misc]
     """A new licence key."""
 
-    key = StringField("Licence key", [
-        InputRequired("Enter the key."),
-        Regexp(r"^[0-9A-F]{5}(-[0-9A-F]{5}){4}$", message="A key has five groups of five: 0-9 and A-F, with dashes."),
-    ])
+    key = StringField(
+        "Licence key",
+        [
+            InputRequired("Enter the key."),
+            Regexp(
+                r"^[0-9A-F]{5}(-[0-9A-F]{5}){4}$", message="A key has five groups of five: 0-9 and A-F, with dashes."
+            ),
+        ],
+    )
 
 
 class PerformanceForm(FlaskForm):  # type: ignore[misc]
@@ -138,8 +154,12 @@ def performance() -> ResponseReturnValue:
     row = db.session.get_one(Performance, 1)
     memory = _memory()
     return _edit(
-        PerformanceForm(obj=row), row, "performance",
-        load=min(100, round(100 * os.getloadavg()[0] / (os.cpu_count() or 1))), cores=os.cpu_count(), memory=memory,
+        PerformanceForm(obj=row),
+        row,
+        "performance",
+        load=min(100, round(100 * os.getloadavg()[0] / (os.cpu_count() or 1))),
+        cores=os.cpu_count(),
+        memory=memory,
     )
 
 
@@ -169,8 +189,14 @@ def firewall() -> ResponseReturnValue:
         return redirect(url_for("firmware.firewall"))
     told, problem = _cluster_rules(request.args.get("peer", ""))
     return render_template(
-        "firmware/firewall.html", form=form, rules=rules, action=ActionForm(), told=told, problem=problem,
-        too_open=firewall_rules.too_open, both=_both_versions(told, rules) if told else {},
+        "firmware/firewall.html",
+        form=form,
+        rules=rules,
+        action=ActionForm(),
+        told=told,
+        problem=problem,
+        too_open=firewall_rules.too_open,
+        both=_both_versions(told, rules) if told else {},
         peers=" ".join(dict.fromkeys(rule["source"] for rule in told["rules"])) if told else "",
         advised="since" if told and any(one["use"] == Use.SSH for one in told["services"]) else "before",
         not_in_force=firewall_rules.load_problem(firewall_rules.result_file(current_app.config)),
@@ -213,8 +239,10 @@ def _rows(told: dict[str, Any], version: str) -> list[FirewallRule]:
 
 def _both_versions(told: dict[str, Any], rules: Sequence[FirewallRule]) -> dict[str, list[FirewallRule]]:
     """Return by kind of firmware the rules of this gateway with the cluster's added."""
-    return {kind: [*rules, *firewall_rules.missing(_rows(told, version), rules)]
-            for kind, version in firewall_rules.VERSIONS.items()}
+    return {
+        kind: [*rules, *firewall_rules.missing(_rows(told, version), rules)]
+        for kind, version in firewall_rules.VERSIONS.items()
+    }
 
 
 def _save_rules() -> None:

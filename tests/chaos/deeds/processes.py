@@ -130,6 +130,8 @@ DEEDS: Deeds = {
     "freeze_web": _freeze(_WEB),
     "kill_arbiter": _kill(_ARBITER),
     "kill_etcd": (lambda site, gateway, _: _etcd(site).kill(), lambda site, gateway, _: _etcd(site).start()),
-    "cut_etcd": (lambda site, gateway, _: _etcd(site).keep_away(gateway),
-                 lambda site, gateway, _: _etcd(site).keep_away(gateway, False)),
+    "cut_etcd": (
+        lambda site, gateway, _: _etcd(site).keep_away(gateway),
+        lambda site, gateway, _: _etcd(site).keep_away(gateway, False),
+    ),
 }

@@ -89,15 +89,23 @@ DEEDS: Deeds = {
     "cut_sync_in": (_cable("cut", "sync", "in"), _cable("mend", "sync")),
     "cut_links": _both_ways("sync", "backup"),
     "partition": (_part, _join),
-    "ipv6_off": (lambda site, gateway, _: site.lab.faults.ipv6(gateway, False),
-                 lambda site, gateway, _: site.lab.faults.ipv6(gateway, True)),
+    "ipv6_off": (
+        lambda site, gateway, _: site.lab.faults.ipv6(gateway, False),
+        lambda site, gateway, _: site.lab.faults.ipv6(gateway, True),
+    ),
     "wrong_vlan": (_wrong_vlan, _right_vlan),
-    "spanning_tree": (lambda site, gateway, _: site.lab.faults.spanning_tree(gateway),
-                      lambda site, gateway, _: site.lab.faults.spanning_tree(gateway, False)),
-    "isolated": (lambda site, gateway, _: site.lab.faults.isolate(),
-                 lambda site, gateway, _: site.lab.faults.isolate(False)),
-    "loss": (lambda site, gateway, amount: site.lab.faults.loss(between(_LOSS, amount)),
-             lambda site, gateway, _: site.lab.faults.loss(0)),
+    "spanning_tree": (
+        lambda site, gateway, _: site.lab.faults.spanning_tree(gateway),
+        lambda site, gateway, _: site.lab.faults.spanning_tree(gateway, False),
+    ),
+    "isolated": (
+        lambda site, gateway, _: site.lab.faults.isolate(),
+        lambda site, gateway, _: site.lab.faults.isolate(False),
+    ),
+    "loss": (
+        lambda site, gateway, amount: site.lab.faults.loss(between(_LOSS, amount)),
+        lambda site, gateway, _: site.lab.faults.loss(0),
+    ),
     "delay": (_delay, _delay_no_more),
     "hostile_guest": (_deceive, _deceive_no_more),
 }

@@ -8,12 +8,26 @@ from ..target import Target
 
 #: From the outside in: whose bytes nobody has checked yet, then what lies behind each lock, then this machine's own.
 NAMES = (
-    "datagram", "frame", "router_message", "signed_datagram",
-    "peer_message", "peer_request", "peer_http", "peer_answer",
-    "pairing_message", "pairing_request", "pairing_answer",
-    "arbiter_answer", "notify_answer", "certificate",
-    "settings", "control_line", "child_line", "relay", "change_stream",
-)  # fmt: skip
+    "datagram",
+    "frame",
+    "router_message",
+    "signed_datagram",
+    "peer_message",
+    "peer_request",
+    "peer_http",
+    "peer_answer",
+    "pairing_message",
+    "pairing_request",
+    "pairing_answer",
+    "arbiter_answer",
+    "notify_answer",
+    "certificate",
+    "settings",
+    "control_line",
+    "child_line",
+    "relay",
+    "change_stream",
+)
 
 
 def load(name: str) -> Target:

@@ -52,10 +52,25 @@ class Fuzzed(Target):
     longest = 2 * MAX_ANSWER
     is_json = True
     words = (
-        b"ID", b"TTL", b"result", b"succeeded", b"responses", b"response_txn", b"response_range", b"response_put",
-        b"kvs", b"header", b"error", b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 100 Continue\r\n\r\n", b"Content-Length: ",
-        b"Transfer-Encoding: chunked\r\n", b"Connection: close\r\n", b"\r\n\r\n", b"-1\r\n",
-    )  # fmt: skip
+        b"ID",
+        b"TTL",
+        b"result",
+        b"succeeded",
+        b"responses",
+        b"response_txn",
+        b"response_range",
+        b"response_put",
+        b"kvs",
+        b"header",
+        b"error",
+        b"HTTP/1.1 200 OK\r\n",
+        b"HTTP/1.1 100 Continue\r\n\r\n",
+        b"Content-Length: ",
+        b"Transfer-Encoding: chunked\r\n",
+        b"Connection: close\r\n",
+        b"\r\n\r\n",
+        b"-1\r\n",
+    )
 
     def seeds(self) -> list[bytes]:
         rest = [_OURS, HEADER, HEADER]
@@ -63,10 +78,11 @@ class Fuzzed(Target):
         return [
             *(line([_LEASE, held, {"result": _LEASE}, *rest]) for held in (_TAKEN, _THEIRS)),
             line([_LEASE, _OURS, {"result": {}}, _LEASE, *rest]),
-            ok({**_LEASE, **_OURS, **HEADER, "result": _LEASE}), last,
+            ok({**_LEASE, **_OURS, **HEADER, "result": _LEASE}),
+            last,
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
             b'HTTP/1.1 503 No\r\nContent-Length: 21\r\n\r\n{"error":"no leader"}',
-        ]  # fmt: skip
+        ]
 
     def take(self, data: bytes) -> bool:
         answers, self._told = _answers(data), _Line()

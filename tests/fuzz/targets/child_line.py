@@ -41,7 +41,8 @@ class Fuzzed(Target):
     def seeds(self) -> list[bytes]:
         error = {"code": "refused", "message": "m", "remedy": "r"}
         return [
-            line(one) for one in (
+            line(one)
+            for one in (
                 {"event": "follower", "streaming": True, "caught_up": True},
                 {"id": 1, "verb": "promote", "term": 0, "ok": True, "result": {}},
                 {"id": 1, "verb": "is_synchronous", "term": 0, "ok": True, "result": {"synchronous": True}},
@@ -49,11 +50,12 @@ class Fuzzed(Target):
                 {"id": 1, "verb": "renew", "term": 0, "ok": False, "error": error},
                 {"id": 1, "verb": "yield", "ok": True, "result": {"confirmed": True}},
                 {"id": 1, "verb": "set_synchronous", "ok": True, "result": {"on": True}},
-                {"event": "stage", "turn": 0, "stage": "before_active"}, {"event": "failed", "error": error},
+                {"event": "stage", "turn": 0, "stage": "before_active"},
+                {"event": "failed", "error": error},
                 {"event": "seen", "answers": True, "text": ""},
                 {"event": "answer", "turn": 0, "word": "granted", "at": 1.0},
             )
-        ]  # fmt: skip
+        ]
 
     def take(self, data: bytes) -> bool:
         self._events.clear()

@@ -25,9 +25,11 @@ class Fuzzed(Target):
         # Of a former key and of a former incarnation: nothing that can be recorded is believed.
         found = []
         for node, incarnation, key_id, key in (
-            (B, b"incarn-B", 1, RETIRED), (B, b"incarn-B", 2, RETIRED),
-            (B, b"before-B", 1, KEY), (A, b"before-A", 1, KEY),
-        ):  # fmt: skip
+            (B, b"incarn-B", 1, RETIRED),
+            (B, b"incarn-B", 2, RETIRED),
+            (B, b"before-B", 1, KEY),
+            (A, b"before-A", 1, KEY),
+        ):
             codec = Codec(CLUSTER, node, A, {key_id: key}, key_id, incarnation, _Counting())
             found += [codec.encode(BEAT, tag, 1.0) for tag in TAGS.values()]
         answer = EvictionNotice(CLUSTER, {}, {2: RETIRED}).answer(found[2], "sync", 1.0)

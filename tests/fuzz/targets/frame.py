@@ -41,10 +41,13 @@ class Fuzzed(Target):
         beat = Codec(b"c" * 8, b"\xbb" * 16, b"\xaa" * 16, {1: KEY}, 1, b"before-B", _Counting())
         payload = beat.encode(BEAT, TAGS["ethernet"], 1.0)
         return [
-            arp(_STRANGER, "10.0.0.100"), arp(PEER_MAC, "10.0.0.100"), arp(_STRANGER, "0.0.0.0", 1),
-            arp(_STRANGER, "10.0.0.254"), advertisement(_STRANGER, "2001:db8::1"),
+            arp(_STRANGER, "10.0.0.100"),
+            arp(PEER_MAC, "10.0.0.100"),
+            arp(_STRANGER, "0.0.0.0", 1),
+            arp(_STRANGER, "10.0.0.254"),
+            advertisement(_STRANGER, "2001:db8::1"),
             GROUP_MAC + PEER_MAC + b"\x88\xb5" + len(payload).to_bytes(2, "big") + payload,
-        ]  # fmt: skip
+        ]
 
     def take(self, data: bytes) -> bool:
         self._of.now += 0.001

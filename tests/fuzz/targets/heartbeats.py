@@ -19,9 +19,13 @@ from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 A, B, CLUSTER, KEY, RETIRED = b"\xaa" * 16, b"\xbb" * 16, b"c" * 8, b"k" * 32, b"o" * 32
 TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
 BEAT = Heartbeat(
-    MessageType.BEAT, Role.PASSIVE, Term(3, "aa" * 16), lease_left_ms=0, revision=1,
+    MessageType.BEAT,
+    Role.PASSIVE,
+    Term(3, "aa" * 16),
+    lease_left_ms=0,
+    revision=1,
     ports=(PortReport(PEER_MAC, carrier=True, peer_seen=True),),
-)  # fmt: skip
+)
 
 
 class _Counting(Challenges):
@@ -117,5 +121,13 @@ class Heartbeats:
         """Return what only a believed message may change."""
         paths = tuple((tag, path.heard, path.response) for tag, path in sorted(self.codec._paths.items()))
         core = self.core
-        return (paths, self.codec._peer_incarnation, self.codec._newest, core.role, core.term, core.peer, core.peer_at,
-                self.evicted)  # fmt: skip
+        return (
+            paths,
+            self.codec._peer_incarnation,
+            self.codec._newest,
+            core.role,
+            core.term,
+            core.peer,
+            core.peer_at,
+            self.evicted,
+        )

@@ -22,21 +22,36 @@ class Fuzzed(Target):
     name = "notify_answer"
     longest = 16 * 1024
     words = (
-        b"220 ", b"250 ", b"250-", b"AUTH CRAM-MD5 PLAIN LOGIN\r\n", b"SMTPUTF8\r\n", b"SIZE ", b"334 ", b"235 ",
-        b"354 ", b"421 ", b"535 ", b"550 ", b"\r\n", b"HTTP/1.1 200 OK\r\n", b"Content-Length: ",
+        b"220 ",
+        b"250 ",
+        b"250-",
+        b"AUTH CRAM-MD5 PLAIN LOGIN\r\n",
+        b"SMTPUTF8\r\n",
+        b"SIZE ",
+        b"334 ",
+        b"235 ",
+        b"354 ",
+        b"421 ",
+        b"535 ",
+        b"550 ",
+        b"\r\n",
+        b"HTTP/1.1 200 OK\r\n",
+        b"Content-Length: ",
         b"Transfer-Encoding: chunked\r\n",
-    )  # fmt: skip
+    )
 
     def seeds(self) -> list[bytes]:
         head = b"220 mail\r\n250-mail\r\n250-SIZE 1000000\r\n250 AUTH "
         sent = b"235 ok\r\n250 ok\r\n250 ok\r\n354 go on\r\n250 taken\r\n221 bye\r\n"
         return [
-            head + b"PLAIN\r\n" + sent, head + b"LOGIN\r\n334 VXNlcg==\r\n" + sent,
+            head + b"PLAIN\r\n" + sent,
+            head + b"LOGIN\r\n334 VXNlcg==\r\n" + sent,
             head + b"CRAM-MD5\r\n334 PDFAbWFpbD4=\r\n" + sent,
             head + b"PLAIN\r\n235 ok\r\n250 ok\r\n550 nobody\r\n250 ok\r\n",
-            b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnews", b"HTTP/1.1 307 Go\r\nLocation: /\r\n\r\n",
+            b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnews",
+            b"HTTP/1.1 307 Go\r\nLocation: /\r\n\r\n",
             b"HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nno\r\n0\r\n\r\n",
-        ]  # fmt: skip
+        ]
 
     def take(self, data: bytes) -> bool:
         taken = False

@@ -46,9 +46,7 @@ class Fuzzed(Target):
         self._join()
         heard = list(self._heard)
         self.renew()
-        return [
-            self._of.generic(line({"step": number, "answer": json.loads(one)})) for number, one in enumerate(heard)
-        ]
+        return [self._of.generic(line({"step": number, "answer": json.loads(one)})) for number, one in enumerate(heard)]
 
     def take(self, data: bytes) -> bool:
         data, self._step = self._of.specific(data), len(data) % 6

@@ -22,9 +22,22 @@ class Fuzzed(Target):
     longest = 64 * 1024
     is_json = True
     words = (
-        b"introduce", b"survey", b"layouts", b"echo", b"echo_result", b"propose", b"commit", b"abort", b"verb",
-        b"arguments", b"@B", b"@A", b"facts", b"ends", b"digest",
-    )  # fmt: skip
+        b"introduce",
+        b"survey",
+        b"layouts",
+        b"echo",
+        b"echo_result",
+        b"propose",
+        b"commit",
+        b"abort",
+        b"verb",
+        b"arguments",
+        b"@B",
+        b"@A",
+        b"facts",
+        b"ends",
+        b"digest",
+    )
 
     def __init__(self) -> None:
         self._of = FuzzPair(formed=False)
@@ -44,10 +57,15 @@ class Fuzzed(Target):
     def seeds(self) -> list[bytes]:
         database = self._of.replicators["B"].told(SCOPE)
         asked: list[tuple[str, dict[str, Any]]] = [
-            ("survey", {"database": database}), ("survey", {"database": None}), ("propose", {}), ("abort", {}),
-            ("layouts", {"names": ["public.voucher"]}), ("echo", {"token": "5" * 64}), ("echo_result", {}),
+            ("survey", {"database": database}),
+            ("survey", {"database": None}),
+            ("propose", {}),
+            ("abort", {}),
+            ("layouts", {"names": ["public.voucher"]}),
+            ("echo", {"token": "5" * 64}),
+            ("echo_result", {}),
             ("commit", {"digest": "@PREPARED"}),
-        ]  # fmt: skip
+        ]
         messages = [self._introduction, *(line({"verb": verb, "arguments": told}) for verb, told in asked)]
         return [self._of.generic(one) for one in messages]
 

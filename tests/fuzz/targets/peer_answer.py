@@ -37,16 +37,34 @@ class Fuzzed(Target):
         service, other = world.a.service, self._of.ids[1]
         data: Any = service._data
         self._calls = [
-            service.peer_ports, self._deliver, lambda: service.propose(*self._edited()), service._firewall._check_ports,
-            service.renewal_look, lambda: service.renewal_begin("certificate"), service.verify, service.verified,
-            lambda: service.quarantine(node=other), lambda: service.quarantine(node=other, whole=True),
-            lambda: service.quarantine_row(1, other), lambda: service.quarantine_value(1, "key", "id", 0, other),
-            lambda: service.discard([1], other), lambda: service.reapply(1, node=other), lambda: service.swept(other),
-            lambda: service.sweep("discard", ids=[1], node=other), lambda: service.aside(other),
-            lambda: service.aside_delete("x", other), lambda: service._data_admin.ask_peer(),  # type: ignore[union-attr]
-            data.follow, data.compare, data.choose_link, lambda: service.leave(True), service._notifier.look,
-            service._files.whole_pass, service._files._exchange_facts, service._files.compare,  # type: ignore[union-attr]
-        ]  # fmt: skip
+            service.peer_ports,
+            self._deliver,
+            lambda: service.propose(*self._edited()),
+            service._firewall._check_ports,
+            service.renewal_look,
+            lambda: service.renewal_begin("certificate"),
+            service.verify,
+            service.verified,
+            lambda: service.quarantine(node=other),
+            lambda: service.quarantine(node=other, whole=True),
+            lambda: service.quarantine_row(1, other),
+            lambda: service.quarantine_value(1, "key", "id", 0, other),
+            lambda: service.discard([1], other),
+            lambda: service.reapply(1, node=other),
+            lambda: service.swept(other),
+            lambda: service.sweep("discard", ids=[1], node=other),
+            lambda: service.aside(other),
+            lambda: service.aside_delete("x", other),
+            lambda: service._data_admin.ask_peer(),  # type: ignore[union-attr]
+            data.follow,
+            data.compare,
+            data.choose_link,
+            lambda: service.leave(True),
+            service._notifier.look,
+            service._files.whole_pass,
+            service._files._exchange_facts,
+            service._files.compare,  # type: ignore[union-attr]
+        ]
 
     def _deliver(self) -> object:
         self._of.world.a.service._revisions._peer_differs = True

@@ -18,16 +18,22 @@ class Fuzzed(Target):
     name = "peer_http"
     longest = 16 * 1024
     words = (
-        b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 100 Continue\r\n\r\n", b"Content-Length: ",
-        b"Transfer-Encoding: chunked\r\n", b"Connection: close\r\n", b"\r\n\r\n", b"-1\r\n",
-    )  # fmt: skip
+        b"HTTP/1.1 200 OK\r\n",
+        b"HTTP/1.1 100 Continue\r\n\r\n",
+        b"Content-Length: ",
+        b"Transfer-Encoding: chunked\r\n",
+        b"Connection: close\r\n",
+        b"\r\n\r\n",
+        b"-1\r\n",
+    )
 
     def seeds(self) -> list[bytes]:
         return [
-            b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nsealed", b"HTTP/1.0 200 OK\r\n\r\nsealed",
+            b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nsealed",
+            b"HTTP/1.0 200 OK\r\n\r\nsealed",
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n6\r\nsealed\r\n0\r\n\r\n",
             b"HTTP/1.1 409 Conflict\r\nContent-Length: 0\r\n\r\n",
-        ]  # fmt: skip
+        ]
 
     def take(self, data: bytes) -> bool:
         routes = [http_client.PeerRoute("10.9.0.1", "10.9.0.2"), http_client.PeerRoute("", "10.0.0.2")]

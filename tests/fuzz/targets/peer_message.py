@@ -26,9 +26,9 @@ class Fuzzed(Target):
     def seeds(self) -> list[bytes]:
         own, other = self._of.ids
         payload = b'{"verb": "hello", "arguments": {}}'
-        return [
-            seal_request(Key(number, b"o" * 32), other, own, NO_INCARNATION, payload)[0] for number in (1, 2)
-        ] + [self._of.sealed(payload)[:-1]]
+        return [seal_request(Key(number, b"o" * 32), other, own, NO_INCARNATION, payload)[0] for number in (1, 2)] + [
+            self._of.sealed(payload)[:-1]
+        ]
 
     def take(self, data: bytes) -> bool:
         try:

@@ -50,11 +50,19 @@ class Fuzzed(Target):
         path = ("/pair", "/peer")[how[0] & 1]
         status: list[str] = []
         environ = {
-            "REQUEST_METHOD": "POST", "PATH_INFO": f"/network/cluster{path}", "SERVER_NAME": "x", "SERVER_PORT": "80",
-            "CONTENT_TYPE": _TYPES[how[1] % len(_TYPES)], "CONTENT_LENGTH": length, "wsgi.input": BytesIO(body),
-            "wsgi.url_scheme": "http", "REMOTE_ADDR": "10.9.0.2", "SERVER_PROTOCOL": "HTTP/1.1",
-            "QUERY_STRING": body[:20].decode("latin1"), "wsgi.errors": BytesIO(),
-        }  # fmt: skip
+            "REQUEST_METHOD": "POST",
+            "PATH_INFO": f"/network/cluster{path}",
+            "SERVER_NAME": "x",
+            "SERVER_PORT": "80",
+            "CONTENT_TYPE": _TYPES[how[1] % len(_TYPES)],
+            "CONTENT_LENGTH": length,
+            "wsgi.input": BytesIO(body),
+            "wsgi.url_scheme": "http",
+            "REMOTE_ADDR": "10.9.0.2",
+            "SERVER_PROTOCOL": "HTTP/1.1",
+            "QUERY_STRING": body[:20].decode("latin1"),
+            "wsgi.errors": BytesIO(),
+        }
         self._asked.clear()
         answer = b"".join(self._app.wsgi_app(environ, lambda code, headers, *_more: status.append(code)))  # type: ignore[arg-type]
         code = int(status[0][:3])

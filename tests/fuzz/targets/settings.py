@@ -21,9 +21,24 @@ class Fuzzed(Target):
     longest = model.MAX_SIZE
     is_json = True
     words = (
-        b"virtual_ips", b"links", b"ends", b"networks", b"aliases", b"routes", b"pppoe", b"interfaces", b"notify",
-        b"advanced", b"references", b"address", b"port", b"10.0.0.100/24", b"2001:db8::1/64", b"lan0", b"sync",
-    )  # fmt: skip
+        b"virtual_ips",
+        b"links",
+        b"ends",
+        b"networks",
+        b"aliases",
+        b"routes",
+        b"pppoe",
+        b"interfaces",
+        b"notify",
+        b"advanced",
+        b"references",
+        b"address",
+        b"port",
+        b"10.0.0.100/24",
+        b"2001:db8::1/64",
+        b"lan0",
+        b"sync",
+    )
 
     def seeds(self) -> list[bytes]:
         plain = model.to_dict(GOOD)

@@ -37,7 +37,14 @@ OPERATORS = (
 )
 #: Where decisions are made. What only passes words on (``events``, ``model``) is not mutated.
 MODULES = (
-    "active.py", "commit_mode.py", "core.py", "evidence.py", "health.py", "passive.py", "tables.py", "takeover.py",
+    "active.py",
+    "commit_mode.py",
+    "core.py",
+    "evidence.py",
+    "health.py",
+    "passive.py",
+    "tables.py",
+    "takeover.py",
 )
 
 

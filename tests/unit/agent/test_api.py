@@ -322,9 +322,26 @@ def test_after_a_reboot_a_clock_that_went_back_does_not_prolong_maintenance_for_
 def test_status_has_the_documented_keys(world: World) -> None:
     status = world.a.service.status()
     assert set(status) == {
-        "node", "peer", "cluster", "paths", "virtual_ips", "alarms", "readiness", "jobs", "counters", "pairing",
-        "data", "services", "pppoe", "files", "notify", "renewal", "arbiter", "active", "next_step",
-    }  # fmt: skip
+        "node",
+        "peer",
+        "cluster",
+        "paths",
+        "virtual_ips",
+        "alarms",
+        "readiness",
+        "jobs",
+        "counters",
+        "pairing",
+        "data",
+        "services",
+        "pppoe",
+        "files",
+        "notify",
+        "renewal",
+        "arbiter",
+        "active",
+        "next_step",
+    }
     assert {"id", "name", "role", "firmware", "version", "protocol"} <= set(status["node"])
     assert status["peer"]["firmware"] == "5.3" and status["cluster"]["revision"] == 2
 
@@ -499,8 +516,9 @@ def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: there)
     monkeypatch.setattr(runner, "managers_of", lambda _settings: there)
     report = world.a.service.preflight()
-    assert {"key": "managers", "text": "No other program configures the shared interfaces",
-            "ok": True} in report["checked"]
+    assert {"key": "managers", "text": "No other program configures the shared interfaces", "ok": True} in report[
+        "checked"
+    ]
     assert "port_managed" in {finding["key"] for finding in report["findings"]}
     _period, look = world.a.service.periodic_jobs()["network managers"]
     assert "systemd-networkd manages lan0" in str(look())

@@ -26,12 +26,19 @@ def test_the_host_name_is_the_default_name() -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        {"state_dir": "relative"}, {"http_port": 0}, {"heartbeat_port": 65536}, {"http_port": "80"},
-        {"http_port": True}, {"allowed_uids": ["root"]}, {"allowed_uids": 7}, {"log_level": "LOUD"},
-        {"synchronous": "no"}, {"unknown": 1},
+        {"state_dir": "relative"},
+        {"http_port": 0},
+        {"heartbeat_port": 65536},
+        {"http_port": "80"},
+        {"http_port": True},
+        {"allowed_uids": ["root"]},
+        {"allowed_uids": 7},
+        {"log_level": "LOUD"},
+        {"synchronous": "no"},
+        {"unknown": 1},
         {"firmware_version": None},
     ],
-)  # fmt: skip
+)
 def test_malformed_configurations_are_refused(change: dict[str, object]) -> None:
     with pytest.raises(ConfigError) as failed:
         AgentConfig.from_json(json.dumps({**json.loads(GOOD.to_json()), **change}))

@@ -145,11 +145,21 @@ def test_strangers_are_refused(server: ControlServer) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        b"\n", b"{}\n", b"[]\n", b"null\n", b"7\n", b'{"verb": 7}\n', b'{"verb": "status", "arguments": []}\n',
-        b"\xff\xfe\n", b'{"verb": "__class__"}\n', b'{"verb": "_cluster"}\n', b'{"verb": "membership"}\n',
-        b'{"verb": "start"}\n', b"[" * 100_000 + b"\n",
+        b"\n",
+        b"{}\n",
+        b"[]\n",
+        b"null\n",
+        b"7\n",
+        b'{"verb": 7}\n',
+        b'{"verb": "status", "arguments": []}\n',
+        b"\xff\xfe\n",
+        b'{"verb": "__class__"}\n',
+        b'{"verb": "_cluster"}\n',
+        b'{"verb": "membership"}\n',
+        b'{"verb": "start"}\n',
+        b"[" * 100_000 + b"\n",
     ],
-)  # fmt: skip
+)
 def test_malformed_lines(server: ControlServer, line: bytes) -> None:
     answer = raw(server, line)
     assert answer["ok"] is False and answer["error"]["code"] == "refused"
@@ -158,15 +168,27 @@ def test_malformed_lines(server: ControlServer, line: bytes) -> None:
 @pytest.mark.parametrize(
     ("verb", "arguments"),
     [
-        ("status", {"x": 1}), ("events", {"limit": 0}), ("events", {"limit": 10**9}), ("events", {"limit": True}),
-        ("events", {"limit": "5"}), ("events", {"before": -1}), ("propose", {"settings": {}}),
-        ("propose", {"settings": [], "base_revision": 1}), ("propose", {"settings": {}, "base_revision": 1.5}),
-        ("create", {}), ("join", {"address": "x" * 65, "code": "", "ends": {}}), ("leave", {"force": 1}),
-        ("join", {"address": 7, "code": "", "ends": {}}), ("maintenance", {"on": "yes"}),
-        ("maintenance", {"on": True, "duration_s": 1}), ("maintenance", {"on": True, "duration_s": 10**9}),
-        ("resolve_conflict", {"keep": "both"}), ("resolve_conflict", {"keep": ["mine"]}), ("pair", {"message": None}),
+        ("status", {"x": 1}),
+        ("events", {"limit": 0}),
+        ("events", {"limit": 10**9}),
+        ("events", {"limit": True}),
+        ("events", {"limit": "5"}),
+        ("events", {"before": -1}),
+        ("propose", {"settings": {}}),
+        ("propose", {"settings": [], "base_revision": 1}),
+        ("propose", {"settings": {}, "base_revision": 1.5}),
+        ("create", {}),
+        ("join", {"address": "x" * 65, "code": "", "ends": {}}),
+        ("leave", {"force": 1}),
+        ("join", {"address": 7, "code": "", "ends": {}}),
+        ("maintenance", {"on": "yes"}),
+        ("maintenance", {"on": True, "duration_s": 1}),
+        ("maintenance", {"on": True, "duration_s": 10**9}),
+        ("resolve_conflict", {"keep": "both"}),
+        ("resolve_conflict", {"keep": ["mine"]}),
+        ("pair", {"message": None}),
     ],
-)  # fmt: skip
+)
 def test_arguments_are_checked(server: ControlServer, verb: str, arguments: dict[str, Any]) -> None:
     answer = ask(server, verb, **arguments)
     assert answer["ok"] is False and answer["error"]["code"] == "refused"

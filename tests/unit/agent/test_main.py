@@ -41,7 +41,11 @@ def test_an_agent_that_cannot_start_says_why_and_ends(error: str, told: str) -> 
         config.write_text(AgentConfig(str(root), str(root / "agent.sock"), "5.3").to_json())
         with config.open() as file:
             done = subprocess.run(
-                [sys.executable, "-c", FAILS.format(error=error)], capture_output=True, text=True, timeout=300,
-                pass_fds=[file.fileno()], env={**os.environ, "HSMX_CLUSTER_CONFIG_FD": str(file.fileno())},
-            )  # fmt: skip
+                [sys.executable, "-c", FAILS.format(error=error)],
+                capture_output=True,
+                text=True,
+                timeout=300,
+                pass_fds=[file.fileno()],
+                env={**os.environ, "HSMX_CLUSTER_CONFIG_FD": str(file.fileno())},
+            )
     assert done.returncode == EXIT_FAILED and done.stderr.splitlines()[-1].endswith(told), done.stderr

@@ -32,8 +32,11 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
 def test_the_recorded_store_has_something_in_every_table() -> None:
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.executescript(RELEASED[-1].read_text())
-        empty = [name for name in models.Base.metadata.tables
-                 if not connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0]]  # fmt: skip
+        empty = [
+            name
+            for name in models.Base.metadata.tables
+            if not connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0]
+        ]
     assert empty == ["joining"]
 
 

@@ -253,8 +253,10 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
     "nothing of etcd": (ok({}), "not from etcd"),
     "nested": (ok(b"[" * 50_000), "not from etcd"),
     "huge": (ok(b" " * (MAX_ANSWER + 1)), "too long for etcd"),
-    "a chunk without an end": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
-                               "not valid HTTP"),
+    "a chunk without an end": (
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
+        "not valid HTTP",
+    ),
     "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "not valid HTTP"),
     "no length": (b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n", "timed out"),
     "a redirect": (b"HTTP/1.1 307 Go\r\nLocation: https://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", "status 307"),
@@ -286,9 +288,13 @@ def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: i
 
 @pytest.mark.parametrize(
     ("body", "said"),
-    [({"error": "no leader"}, ": no leader"), ({"code": 14, "message": "no leader"}, ": no leader"),
-     (b"in plain text\n", ": in plain text"), ({}, "")],
-)  # fmt: skip
+    [
+        ({"error": "no leader"}, ": no leader"),
+        ({"code": 14, "message": "no leader"}, ": no leader"),
+        (b"in plain text\n", ": in plain text"),
+        ({}, ""),
+    ],
+)
 def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any, body: object, said: str) -> None:
     server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
     with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"status 503{said}$"):
@@ -516,10 +522,19 @@ ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
 
 @pytest.mark.parametrize(
     "said",
-    [{}, {"event": 5}, {"event": "seen"}, {**ANSWERED, "word": []}, {**ANSWERED, "word": "yes"},
-     {**ANSWERED, "at": None}, {**ANSWERED, "at": 1e300}, {**ANSWERED, "at": float("nan")},
-     {**ANSWERED, "at": 10**400}, {"event": "answer", "word": "granted", "at": 1.0}],
-)  # fmt: skip
+    [
+        {},
+        {"event": 5},
+        {"event": "seen"},
+        {**ANSWERED, "word": []},
+        {**ANSWERED, "word": "yes"},
+        {**ANSWERED, "at": None},
+        {**ANSWERED, "at": 1e300},
+        {**ANSWERED, "at": float("nan")},
+        {**ANSWERED, "at": 10**400},
+        {"event": "answer", "word": "granted", "at": 1.0},
+    ],
+)
 def test_nonsense_from_its_process_is_its_end_and_not_the_agents(said: dict[str, Any]) -> None:
     """What talks to strangers may be taken by them; the loop, which keeps the addresses, goes on."""
     link = ArbiterProcess()
@@ -562,9 +577,12 @@ def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterU
 
 @pytest.mark.parametrize(
     ("word", "said"),
-    [(ArbiterReply.DENIED, "the arbiter lets gw-b serve"), (ArbiterReply.SILENT, "which is required, does not answer"),
-     (None, "cannot tell")],
-)  # fmt: skip
+    [
+        (ArbiterReply.DENIED, "the arbiter lets gw-b serve"),
+        (ArbiterReply.SILENT, "which is required, does not answer"),
+        (None, "cannot tell"),
+    ],
+)
 def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase, core.arbiter.word = Phase.WAITING, word

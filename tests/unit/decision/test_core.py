@@ -145,9 +145,15 @@ def test_two_gateways_always_agree_who_stays(winner: object) -> None:
 
 @pytest.mark.parametrize(
     "mine, theirs, goes",
-    [({}, {}, True), ({}, {"term": Term(9, "b")}, True), ({"position": 0}, {}, False), ({}, {"position": 0}, True),
-     ({"maintenance": True}, {}, False), ({"causes": frozenset({Cause(CauseKind.DISK)})}, {}, False)],
-)  # fmt: skip
+    [
+        ({}, {}, True),
+        ({}, {"term": Term(9, "b")}, True),
+        ({"position": 0}, {}, False),
+        ({}, {"position": 0}, True),
+        ({"maintenance": True}, {}, False),
+        ({"causes": frozenset({Cause(CauseKind.DISK)})}, {}, False),
+    ],
+)
 def test_who_has_listened_goes_before_a_listener_that_is_no_better(
     mine: dict[str, Any], theirs: dict[str, Any], goes: bool
 ) -> None:

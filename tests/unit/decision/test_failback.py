@@ -68,12 +68,15 @@ def test_it_is_stored(tmp_path: Path) -> None:
     [
         (None, "active", ""),
         ({"name": "gateway-b", "left_s": 240, "why": "", "delay_s": 600}, "active", "takes over again in 4 min"),
-        ({"name": "gateway-b", "left_s": None, "why": "a gateway is in maintenance", "delay_s": 600}, "active",
-         "but does not take over again for now: a gateway is in maintenance."),
+        (
+            {"name": "gateway-b", "left_s": None, "why": "a gateway is in maintenance", "delay_s": 600},
+            "active",
+            "but does not take over again for now: a gateway is in maintenance.",
+        ),
         ({"name": "", "left_s": None, "why": "", "delay_s": 600}, "passive", "This gateway is preferred."),
         ({"name": "", "left_s": None, "why": "", "delay_s": 600}, "active", ""),
     ],
-)  # fmt: skip
+)
 def test_what_is_said(found: dict[str, object] | None, role: str, said: str) -> None:
     text = words.preference_status({"preference": found, "node": {"role": role}})
     assert said in text and bool(text) == bool(said)

@@ -83,8 +83,12 @@ def test_what_makes_no_difference_shares_a_row() -> None:
     columns = tuple(Column(name, yes_no) for name in "abc")
     table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
     assert table.markdown().splitlines() == [
-        "| a | b | it |", "| --- | --- | --- |", "| yes | yes | True |", "| yes | no | False |", "| no | – | False |",
-    ]  # fmt: skip
+        "| a | b | it |",
+        "| --- | --- | --- |",
+        "| yes | yes | True |",
+        "| yes | no | False |",
+        "| no | – | False |",
+    ]
 
 
 def test_each_fault_has_a_bound_and_words() -> None:
@@ -102,5 +106,11 @@ def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
 
 def test_times_in_words_are_never_too_short() -> None:
     assert [words.at_most(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
-        "never", "0.20 s", "0.21 s", "1.00 s", "1.0 s", "2.1 s", "until the fault ends",
-    ]  # fmt: skip
+        "never",
+        "0.20 s",
+        "0.21 s",
+        "1.00 s",
+        "1.0 s",
+        "2.1 s",
+        "until the fault ends",
+    ]

@@ -129,8 +129,15 @@ def test_hostile_paths() -> None:
 def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
     good = {"key": f"{KEY} somebody", "host_key": "", "secret": "ab" * 24}
     assert peer_replies.facts(good) == {**good, "key": KEY}
-    for bad in ({**good, "key": 'restrict ssh-ed25519 AAAA'}, {**good, "key": f"{KEY}\nssh-rsa AAAA"},
-                {**good, "secret": "x:y\nroot:z"}, {**good, "host_key": "* ssh-rsa"}, {}, None, []):  # fmt: skip
+    for bad in (
+        {**good, "key": "restrict ssh-ed25519 AAAA"},
+        {**good, "key": f"{KEY}\nssh-rsa AAAA"},
+        {**good, "secret": "x:y\nroot:z"},
+        {**good, "host_key": "* ssh-rsa"},
+        {},
+        None,
+        [],
+    ):
         with pytest.raises(RequestRefused):
             peer_replies.facts(bad)
     changed = {"incarnation": "x", "revision": 3, "trees": {"portal": ["a", "../b"], "other": ["a"]}}
@@ -159,8 +166,15 @@ def test_who_may_log_in_and_what_for() -> None:
 
 def test_what_the_daemon_gives_and_to_whom() -> None:
     text = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x/a.rules"}, ["192.0.2.2"], "/x/lock", "/x/secrets")
-    for line in ("read only = yes", "hosts allow = 192.0.2.2", "hosts deny = *", "secrets file = /x/secrets",
-                 "exclude from = /x/a.rules", "munge symlinks = yes", "list = no"):  # fmt: skip
+    for line in (
+        "read only = yes",
+        "hosts allow = 192.0.2.2",
+        "hosts deny = *",
+        "secrets file = /x/secrets",
+        "exclude from = /x/a.rules",
+        "munge symlinks = yes",
+        "list = no",
+    ):
         assert line in text.splitlines()
     refused = next(line for line in text.splitlines() if line.startswith("refuse options"))
     assert {"copy-links", "copy-unsafe-links", "copy-dirlinks"} <= set(refused.split())
@@ -184,9 +198,17 @@ def test_a_pull_asks_for_nothing_dangerous() -> None:
 
 @pytest.mark.parametrize(
     ("here", "there", "expected"),
-    [("5.2.03", "5.2.03", "ssh"), ("5.2.02", "5.2.03", "rsync"), ("5.3", "5.1.9", "rsync"), ("v5.10", "5.2.3", "ssh"),
-     ("5.2", "6", "rsync"), ("nightly", "5.2.03", "ssh"), ("nightly", "4", "rsync"), ("5.2.03-rc1", "5.2.04", "ssh")],
-)  # fmt: skip
+    [
+        ("5.2.03", "5.2.03", "ssh"),
+        ("5.2.02", "5.2.03", "rsync"),
+        ("5.3", "5.1.9", "rsync"),
+        ("v5.10", "5.2.3", "ssh"),
+        ("5.2", "6", "rsync"),
+        ("nightly", "5.2.03", "ssh"),
+        ("nightly", "4", "rsync"),
+        ("5.2.03-rc1", "5.2.04", "ssh"),
+    ],
+)
 def test_a_mixed_pair_uses_what_both_understand(here: str, there: str, expected: str) -> None:
     assert way(here, there) == way(there, here) == expected
 
@@ -304,8 +326,13 @@ def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
 
 
 def test_only_equal_digests_count_as_synchronised() -> None:
-    seen = Seen(shown={"trees": {"a": {"digest": "d", "files": 1, "size": 1, "left_out": 0, "unreadable": (),
-                                       "unreadable_count": 0}}})  # fmt: skip
+    seen = Seen(
+        shown={
+            "trees": {
+                "a": {"digest": "d", "files": 1, "size": 1, "left_out": 0, "unreadable": (), "unreadable_count": 0}
+            }
+        }
+    )
 
     def state() -> str:
         return str(tree_state("a", "/srv/a", "passive", seen, 10.0)["state"])

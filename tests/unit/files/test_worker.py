@@ -37,9 +37,13 @@ def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Pa
     nobody = cast(AgentSocket, Nobody())
     process, here = FilesWorker(nobody, nobody), Future[int]()
     process._configure(
-        Files((Tree("portal", str(root)),)).to_json(), str(state), "passive", "ssh", [],
+        Files((Tree("portal", str(root)),)).to_json(),
+        str(state),
+        "passive",
+        "ssh",
+        [],
         {"key": "", "host_key": "", "secret": "", "addresses": []},
-    )  # fmt: skip
+    )
     threading.Thread(target=lambda: here.set_result(process._files_here("portal")), daemon=True).start()
     assert here.result(timeout=30) == 3
     process._trackers["portal"].end()
@@ -58,9 +62,13 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     )
     process, files = FilesWorker(nobody, nobody), participant.DeclaredFiles(Transition(at=float("inf")))
     process._configure(
-        Files((Tree("leases", str(root)),)).to_json(), str(state), "active", "ssh", [],
+        Files((Tree("leases", str(root)),)).to_json(),
+        str(state),
+        "active",
+        "ssh",
+        [],
         {"key": "", "host_key": "", "secret": "", "addresses": []},
-    )  # fmt: skip
+    )
     files.configure({"socket": str(state / STEPS_SOCKET)})
     tracker, hand_over = process._trackers["leases"], threading.Thread(target=files.before_passive, daemon=True)
     assert tracker.known.wait(60)

@@ -42,10 +42,22 @@ def test_a_mixed_pair_has_both_until_both_are_new() -> None:
 
 @pytest.mark.parametrize(
     ("version", "expected"),
-    [("5.2.03", {22}), ("5.2.3", {22}), ("v5.2.03-beta", {22}), ("5.2", {873}), ("5.10", {22}), ("6", {22}),
-     ("5.2.02.9", {873}), ("4.9.99", {873}), ("2024-06", {22}), ("nightly", {22, 873}), ("", {22, 873}),
-     ("9" * 5000, {22}), ("\u0665.2", {22, 873})],
-)  # fmt: skip
+    [
+        ("5.2.03", {22}),
+        ("5.2.3", {22}),
+        ("v5.2.03-beta", {22}),
+        ("5.2", {873}),
+        ("5.10", {22}),
+        ("6", {22}),
+        ("5.2.02.9", {873}),
+        ("4.9.99", {873}),
+        ("2024-06", {22}),
+        ("nightly", {22, 873}),
+        ("", {22, 873}),
+        ("9" * 5000, {22}),
+        ("\u0665.2", {22, 873}),
+    ],
+)
 def test_how_a_version_is_read(version: str, expected: set[int]) -> None:
     assert {one.port for one in services([version]) if one.use in (Use.SSH, Use.RSYNC)} == expected
 
@@ -56,8 +68,11 @@ def test_each_rule_has_one_source_and_what_is_copied_keeps_to_the_cables() -> No
     by_source = {str(one.source): [] for one in found}  # type: dict[str, list[int]]
     for one in found:
         by_source[str(one.source)].append(one.service.port)
-    assert by_source == {"10.99.0.2": [80, 5432, 5555, 22, 3780], "fd00:98::2": [80, 5432, 5555, 22, 3780],
-                         "10.0.0.2": [80, 5555]}  # fmt: skip
+    assert by_source == {
+        "10.99.0.2": [80, 5432, 5555, 22, 3780],
+        "fd00:98::2": [80, 5432, 5555, 22, 3780],
+        "10.0.0.2": [80, 5555],
+    }
 
 
 def test_ports_of_the_configuration_are_taken_over() -> None:
@@ -67,7 +82,9 @@ def test_ports_of_the_configuration_are_taken_over() -> None:
 def test_the_addresses_are_the_other_gateways() -> None:
     settings = from_dict(cluster_settings())
     assert [(one.kind, str(one.address)) for one in peers_of(settings, OWN_ID)] == [
-        ("sync", "192.168.254.2"), ("backup", "172.31.0.2")]  # fmt: skip
+        ("sync", "192.168.254.2"),
+        ("backup", "172.31.0.2"),
+    ]
     assert [str(one.address) for one in peers_of(settings, PEER_ID)] == ["192.168.254.1", "172.31.0.1"]
     assert not list(peers_of(from_dict(cluster_settings(paired=False)), OWN_ID))
     assert len(settings.links) <= MOST_PEERS
@@ -127,9 +144,18 @@ def test_rules_for_others_and_of_other_ports_are_not_the_clusters() -> None:
 
 
 @pytest.mark.parametrize(
-    "rule", [{}, 7, None, {"protocol": "tcp"}, {"protocol": "icmp", "port": 1}, {"protocol": "tcp", "port": 0},
-             {"protocol": "tcp", "port": "x"}, {"protocol": "tcp", "port": 22, "source": "everybody"}],
-)  # fmt: skip
+    "rule",
+    [
+        {},
+        7,
+        None,
+        {"protocol": "tcp"},
+        {"protocol": "icmp", "port": 1},
+        {"protocol": "tcp", "port": 0},
+        {"protocol": "tcp", "port": "x"},
+        {"protocol": "tcp", "port": 22, "source": "everybody"},
+    ],
+)
 def test_a_rule_of_the_host_that_cannot_be_read_is_named(rule: Any) -> None:
     with pytest.raises(ConfigError, match="Rule 2"):
         check.stated([{"protocol": "tcp", "port": 22}, rule])
@@ -139,7 +165,8 @@ def test_a_rule_of_the_host_that_cannot_be_read_is_named(rule: Any) -> None:
 
 
 needs_a_kernel = pytest.mark.skipif(
-    os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and Debian's nftables")
+    os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and Debian's nftables"
+)
 
 
 @pytest.fixture
@@ -157,8 +184,10 @@ def nft() -> Callable[[str], Any]:
 
 def input_chain(*lines: str, policy: str = "drop", before: str = "") -> str:
     joined = "\n".join(lines)
-    return (f"table inet filter {{\n{before}\nchain input {{\ntype filter hook input priority 0; policy {policy};\n"
-            f"{joined}\n}}\n}}\n")
+    return (
+        f"table inet filter {{\n{before}\nchain input {{\ntype filter hook input priority 0; policy {policy};\n"
+        f"{joined}\n}}\n}}\n"
+    )
 
 
 @needs_a_kernel
@@ -167,7 +196,8 @@ def test_all_texts_are_understood_by_nft(nft: Callable[[str], Any]) -> None:
     listing = nft(base + firewall_rules.nftables(all_rules()))
     found = check.allowed(listing)
     assert [(one.protocol, one.ports[0][0], str(one.sources[0].network_address)) for one in found] == [
-        (one.service.protocol, one.service.port, str(one.source)) for one in all_rules()]  # fmt: skip
+        (one.service.protocol, one.service.port, str(one.source)) for one in all_rules()
+    ]
     assert list(check.check(found, services(["5.2.02", "5.2.03"], connections=True), [SYNC])) == []
     own = firewall_rules.own_table(services(["5.2.02"]), [SYNC.address, BACKUP.address])
     assert check.closes(nft(f"table inet {firewall_rules.TABLE} {{\n{own}\n}}"))
@@ -223,12 +253,37 @@ def test_other_hooks_and_tables_that_are_left_out(nft: Callable[[str], Any]) -> 
 
 @pytest.mark.parametrize(
     "listing",
-    [None, 7, [], {}, {"nftables": 1}, {"nftables": [1, None, {"rule": 1}, {"rule": {}}, {"chain": {"hook": []}}]},
-     {"nftables": [{"rule": {"family": "inet", "table": "t", "chain": "c", "expr": [{"match": {}}, 7, {}]}}]},
-     {"nftables": [{"rule": {"family": "inet", "table": "t", "chain": "c", "expr": [
-         {"match": {"op": "==", "left": {"payload": {"protocol": "tcp", "field": "dport"}}, "right": {"set": 3}}},
-         {"accept": None}]}}]}],
-)  # fmt: skip
+    [
+        None,
+        7,
+        [],
+        {},
+        {"nftables": 1},
+        {"nftables": [1, None, {"rule": 1}, {"rule": {}}, {"chain": {"hook": []}}]},
+        {"nftables": [{"rule": {"family": "inet", "table": "t", "chain": "c", "expr": [{"match": {}}, 7, {}]}}]},
+        {
+            "nftables": [
+                {
+                    "rule": {
+                        "family": "inet",
+                        "table": "t",
+                        "chain": "c",
+                        "expr": [
+                            {
+                                "match": {
+                                    "op": "==",
+                                    "left": {"payload": {"protocol": "tcp", "field": "dport"}},
+                                    "right": {"set": 3},
+                                }
+                            },
+                            {"accept": None},
+                        ],
+                    }
+                }
+            ]
+        },
+    ],
+)
 def test_whatever_nft_may_print_is_borne(listing: Any) -> None:
     assert check.allowed(listing) == []
     assert not check.closes(listing)

@@ -218,8 +218,18 @@ def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
     assert found.startswith("B could not be asked to test the TCP ports of A")
 
 
-@pytest.mark.parametrize("told", [None, 7, [7], [{}], [{"use": "ssh", "protocol": "tcp", "port": 0}], [{}] * 99,
-                                  [{"use": "shell", "protocol": "tcp", "port": 22}]])  # fmt: skip
+@pytest.mark.parametrize(
+    "told",
+    [
+        None,
+        7,
+        [7],
+        [{}],
+        [{"use": "ssh", "protocol": "tcp", "port": 0}],
+        [{}] * 99,
+        [{"use": "shell", "protocol": "tcp", "port": 22}],
+    ],
+)
 def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
     with pytest.raises(ValueError):
         ports.services_from(told)
@@ -245,8 +255,14 @@ def test_the_key_says_table_or_off() -> None:
 
 @pytest.mark.parametrize(
     ("url", "expected"),
-    [(None, 5432), ("sqlite:///x", 5432), ("postgresql://u@h:5433/d", 5433), ("postgresql://u@/d?port=5434", 5434),
-     ("postgresql://u@/d?port=x", 5432), ("nonsense", 5432)],
-)  # fmt: skip
+    [
+        (None, 5432),
+        ("sqlite:///x", 5432),
+        ("postgresql://u@h:5433/d", 5433),
+        ("postgresql://u@/d?port=5434", 5434),
+        ("postgresql://u@/d?port=x", 5432),
+        ("nonsense", 5432),
+    ],
+)
 def test_the_databases_port(world: World, url: str | None, expected: int) -> None:
     assert replace(world.a.config, database_url=url).database_port == expected

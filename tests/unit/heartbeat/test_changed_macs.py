@@ -31,9 +31,13 @@ class Watcher:
             now = core.now + 0.1
             coming: list[events.Event] = [events.AddressSeen("lan0", mac, "10.0.0.100") for mac in answering]
             if signed:
-                beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(1, "b" * 32),
-                                 revision=core.plan.revision + later_settings,
-                            ports=(PortReport(signed, carrier=True),))  # fmt: skip
+                beat = Heartbeat(
+                    MessageType.BEAT,
+                    Role.ACTIVE,
+                    Term(1, "b" * 32),
+                    revision=core.plan.revision + later_settings,
+                    ports=(PortReport(signed, carrier=True),),
+                )
                 coming.insert(0, events.Heard("sync", beat))
             effects = [effect for event in coming for effect in core.handle(event, now)] + core.wake(now)
             self.said += [one.text for one in effects if isinstance(one, events.Note) and one.kind == "conflict"]

@@ -26,7 +26,7 @@ WALL = datetime(2030, 5, 6, 7, 8, 9, tzinfo=UTC)
 TEXT = "2030-05-06T07:08:09+00:00"
 PLAN = Plan(
     "a" * 32, "b" * 32, "gw-b", (Path("sync", "sync", "sync0"),), ("lan0",), ("10.0.0.100",), Timing(), data=True
-)  # fmt: skip
+)
 
 
 def core_of(start: Start | None = None, plan: Plan = PLAN) -> Core:

@@ -144,6 +144,7 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
 
 def test_a_full_disk_keeps_no_gateway_out_of_its_cluster() -> None:
     """Rule 7: what cannot be written postpones nothing; the terms stay unlike those of other runs."""
+
     class FullDisk:
         def __init__(self) -> None:
             self.events: list[str] = []

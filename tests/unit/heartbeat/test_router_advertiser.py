@@ -118,8 +118,10 @@ def run(advertiser: Advertiser, now: float, until: float) -> list[float]:
 def test_an_advertisement_is_what_another_parser_reads() -> None:
     told = Advertisement(
         (Prefix(GUESTS, True), Prefix(IPv6Network("2001:db8:7::/56"), False), Prefix(STAFF, True, ended=True)),
-        managed=True, other=True, dns=(IPv6Address("2001:db8:5::1"), IPv6Address("2001:db8:5::2")),
-    )  # fmt: skip
+        managed=True,
+        other=True,
+        dns=(IPv6Address("2001:db8:5::1"), IPv6Address("2001:db8:5::2")),
+    )
     found = ICMPv6ND_RA(encode(told, MAC, ROUTER_LIFETIME_S))
     assert (found.type, found.code, found.chlim, found.M, found.O) == (134, 0, 64, 1, 1)
     assert (found.routerlifetime, found.reachabletime, found.retranstimer) == (ROUTER_LIFETIME_S, 0, 0)
@@ -127,12 +129,14 @@ def test_an_advertisement_is_what_another_parser_reads() -> None:
     first = found[ICMPv6NDOptPrefixInfo]
     second = first.payload
     third = second.payload
-    assert [(one.prefix, one.prefixlen, one.L, one.A, one.validlifetime, one.preferredlifetime)
-            for one in (first, second, third)] == [
+    assert [
+        (one.prefix, one.prefixlen, one.L, one.A, one.validlifetime, one.preferredlifetime)
+        for one in (first, second, third)
+    ] == [
         ("2001:db8:5::", 64, 1, 1, VALID_S, PREFERRED_S),
         ("2001:db8:7::", 56, 1, 0, VALID_S, PREFERRED_S),
         ("2001:db8:6::", 64, 1, 1, VALID_S, 0),
-    ]  # fmt: skip
+    ]
     servers = third.payload
     assert isinstance(servers, ICMPv6NDOptRDNSS)
     assert (servers.lifetime, servers.dns) == (ROUTER_LIFETIME_S, ["2001:db8:5::1", "2001:db8:5::2"])

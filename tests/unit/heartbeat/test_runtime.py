@@ -65,18 +65,42 @@ def core_at(now: float) -> Core:
 
 def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRuntime:
     anything: Any = SimpleNamespace(
-        send=lambda *frame: True, hold=lambda: None, renew=lambda: None, keys=frozenset(), refused={},
+        send=lambda *frame: True,
+        hold=lambda: None,
+        renew=lambda: None,
+        keys=frozenset(),
+        refused={},
         release=lambda: None,
-        record=lambda *words: None, do=lambda job: None, keep=lambda *words: None, reserved=0,
-        addresses=[], encode=lambda *words: b"", remember=lambda term: None, forget=lambda: None,
+        record=lambda *words: None,
+        do=lambda job: None,
+        keep=lambda *words: None,
+        reserved=0,
+        addresses=[],
+        encode=lambda *words: b"",
+        remember=lambda term: None,
+        forget=lambda: None,
         settings=SimpleNamespace(cluster_id="cluster"),
-    )  # fmt: skip
+    )
     lan = WatchedPort("lan0", 2, MAC, anything, frozenset({"10.0.0.100"}))
     return NodeRuntime(
-        anything, core, anything, anything, anything, anything, anything, {}, {}, {"lan0": lan}, {"lan0": 2},
-        references, lambda result: None, DatabaseClient(None), ServicesClient(None, anything.record),
-        Announcer(anything), lambda on: None,
-    )  # fmt: skip
+        anything,
+        core,
+        anything,
+        anything,
+        anything,
+        anything,
+        anything,
+        {},
+        {},
+        {"lan0": lan},
+        {"lan0": 2},
+        references,
+        lambda result: None,
+        DatabaseClient(None),
+        ServicesClient(None, anything.record),
+        Announcer(anything),
+        lambda on: None,
+    )
 
 
 def frames(references: int = 0) -> dict[str, PortFrames]:

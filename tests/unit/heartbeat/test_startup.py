@@ -59,9 +59,24 @@ def sound(**other: object) -> str:
 
 @pytest.mark.parametrize(
     "written",
-    ["", "7", "[]", "{", "\0" * 300, "[" * 200, sound()[:-1], sound(term=0), sound(term=-1), sound(term=MAX_TERM + 1),
-     sound(term=True), sound(term=7.0), sound(term="7"), sound(asked=1), sound(boot_id="")],
-)  # fmt: skip
+    [
+        "",
+        "7",
+        "[]",
+        "{",
+        "\0" * 300,
+        "[" * 200,
+        sound()[:-1],
+        sound(term=0),
+        sound(term=-1),
+        sound(term=MAX_TERM + 1),
+        sound(term=True),
+        sound(term=7.0),
+        sound(term="7"),
+        sound(asked=1),
+        sound(boot_id=""),
+    ],
+)
 def test_what_makes_no_sense_is_no_term(memory: TermMemory, written: str) -> None:
     memory.path.write_text(written)
     assert recalled(memory) is None
@@ -136,9 +151,13 @@ def by_a_link(path: Path) -> None:
 
 @pytest.mark.parametrize(
     "taken",
-    [by_anybody, by_a_link, Path.touch,
-     pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away"))],
-)  # fmt: skip
+    [
+        by_anybody,
+        by_a_link,
+        Path.touch,
+        pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away")),
+    ],
+)
 def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
     tmp_path: Path, shared: Path, taken: Callable[[Path], None]
 ) -> None:
@@ -153,9 +172,7 @@ def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
     assert not known.is_dir() or list(known.iterdir()) == []
 
 
-def test_an_agent_without_shared_memory_starts(
-    tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_agent_without_shared_memory_starts(tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture) -> None:
     shared.rmdir()
     memory = TermMemory.of(gateway(tmp_path))
     assert "will release the virtual IPs" in caplog.text and recalled(memory) is None

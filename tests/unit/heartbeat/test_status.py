@@ -19,17 +19,24 @@ from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapsh
 from flask_hsmx_cluster.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
-FOLLOWER = {"event": "follower", "streaming": True, "caught_up": True, "filled": True, "lag_bytes": 0,
-            "kept_bytes": 16 << 20, "brake_ms": 0}  # fmt: skip
+FOLLOWER = {
+    "event": "follower",
+    "streaming": True,
+    "caught_up": True,
+    "filled": True,
+    "lag_bytes": 0,
+    "kept_bytes": 16 << 20,
+    "brake_ms": 0,
+}
 
 
 def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
     """A core that is active since NOW and whose database is writable."""
     core = Core(
-        Plan("a" * 32, peer, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), data=data,
-             synchronous=synchronous),
-        Start(hold_s=3, claim=True), NOW,
-    )  # fmt: skip
+        Plan("a" * 32, peer, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), data=data, synchronous=synchronous),
+        Start(hold_s=3, claim=True),
+        NOW,
+    )
     core.handle(events.Carrier("lan0", True), NOW)
     core.handle(events.DataPromoted(core.term, True), NOW)
     core.handle(events.Renewed(NOW), NOW)
@@ -39,12 +46,18 @@ def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = Tr
 
 def runtime_of(core: Core) -> Any:
     return SimpleNamespace(
-        core=core, clone_at=float("-inf"), missing=(), lease=SimpleNamespace(refused={}, route_problem=""),
+        core=core,
+        clone_at=float("-inf"),
+        missing=(),
+        lease=SimpleNamespace(refused={}, route_problem=""),
         reconciler=SimpleNamespace(repairs=0, lasting_stray=lambda now: ""),
         database=SimpleNamespace(follower={**FOLLOWER, "wal_status": "reserved"}),
-        membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])), codec=SimpleNamespace(counters={}),
-        renewal_slowest_s=0.0, udp={}, advertiser=Advertiser({}, None),
-    )  # fmt: skip
+        membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])),
+        codec=SimpleNamespace(counters={}),
+        renewal_slowest_s=0.0,
+        udp={},
+        advertiser=Advertiser({}, None),
+    )
 
 
 def data_alarms(runtime: Any, now: float) -> dict[str, str]:
@@ -75,10 +88,17 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
         "synchronous": False,
         "wants_synchronous": True,
         "degraded_since_s": 7.0,  # a term that began without the other gateway is degraded from its beginning
-        "follower": {"streaming": True, "caught_up": True, "filled": True, "lag_bytes": 0, "kept_bytes": 16 << 20,
-                     "wal_status": "reserved", "brake_ms": 0},
+        "follower": {
+            "streaming": True,
+            "caught_up": True,
+            "filled": True,
+            "lag_bytes": 0,
+            "kept_bytes": 16 << 20,
+            "wal_status": "reserved",
+            "brake_ms": 0,
+        },
         "stale": None,
-    }  # fmt: skip
+    }
 
 
 def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:

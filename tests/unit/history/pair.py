@@ -71,8 +71,13 @@ class Pair:
         self.dead.add("A")
         self.world.b.heartbeat.role = "active"
         why = Sentence("%(peer)s is gone: %(reason)s", peer="A", reason="silent on all paths for 131 ms")
-        self.record("B", "active", "info", Sentence("Became active in term %(term)s: %(why)s", term=2, why=why),
-                    "5 of 5 probes unanswered on sync")
+        self.record(
+            "B",
+            "active",
+            "info",
+            Sentence("Became active in term %(term)s: %(why)s", term=2, why=why),
+            "5 of 5 probes unanswered on sync",
+        )
         self.record("B", "announced", "info", "The virtual IPs were announced 164 ms after the last sign")
         self.record("B", "peer_lost", "warning", "A is not heard any more")
         self.record("B", "alarm_peer", "critical", "A is not heard on any path.")
@@ -99,8 +104,18 @@ class Pair:
             seen, heard = plain(), other not in self.dead
             seen["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
             seen["peer"]["role"] = self.world.gateways[other].heartbeat.role if heard else "unknown"
-            seen["paths"] = [{"name": "sync", "kind": "sync", "state": "up" if heard else "down", "port": "sync0",
-                              "local": "", "remote": "", "rtt_ms": self.rtt_ms, "loss_percent": 0.0}]
+            seen["paths"] = [
+                {
+                    "name": "sync",
+                    "kind": "sync",
+                    "state": "up" if heard else "down",
+                    "port": "sync0",
+                    "local": "",
+                    "remote": "",
+                    "rtt_ms": self.rtt_ms,
+                    "loss_percent": 0.0,
+                }
+            ]
             if heartbeat.role == "active":
                 seen["data"]["follower"] = {"lag_bytes": 512, "kept_bytes": 4096}
             return seen
@@ -116,12 +131,18 @@ def fill_month(pair: Pair, events: int, days: int = 30) -> None:
         for minute in range(minutes):
             active = (minute // 4100 % 2 == 0) == (name == "A")
             load = 1 + 8 * (minute % 1440 > 1000) + 60 * (draw.random() < 0.002)
-            samples.append(Sample(
-                int(start) + minute * 60, start + minute * 60, *("active", "passive")[:: 1 if active else -1], None,
-                int(minute % 60 == 0 or minute % 4100 == 0), round(0.2 + draw.random() * load / 20, 3),
-                4.0 * (draw.random() < 0.001),
-                *((draw.randrange(9000 * load), draw.randrange(200_000 * load)) if active else (None, None)),
-            ))  # fmt: skip
+            samples.append(
+                Sample(
+                    int(start) + minute * 60,
+                    start + minute * 60,
+                    *("active", "passive")[:: 1 if active else -1],
+                    None,
+                    int(minute % 60 == 0 or minute % 4100 == 0),
+                    round(0.2 + draw.random() * load / 20, 3),
+                    4.0 * (draw.random() < 0.001),
+                    *((draw.randrange(9000 * load), draw.randrange(200_000 * load)) if active else (None, None)),
+                )
+            )
         gateway = pair.world.gateways[name]
         gateway.service._history.archive.add(gateway.store.node_id, samples=samples)
     now, moves = pair.now, [(minute * 60.0, "") for minute in range(4100, minutes, 4100)]

@@ -47,8 +47,15 @@ def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
     assert states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
     here, there = (pair.ask(name, "incident", id=link) for name in "AB")
     assert here | {"clock": "B"} == there
-    assert told(here) == ["B active", "B announced", "B peer_lost", "B alarm_peer", "B peer_back", "B alarm_peer",
-                          "A started"]
+    assert told(here) == [
+        "B active",
+        "B announced",
+        "B peer_lost",
+        "B alarm_peer",
+        "B peer_back",
+        "B alarm_peer",
+        "A started",
+    ]
     assert here["outage"] == {"ms": 164, "until": "announcement", "node": "B"}
     assert here["text"].values["why"].key == "%(peer)s is gone: %(reason)s", "it can still be translated"
 
@@ -82,8 +89,11 @@ def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> 
 
 
 def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
-    heads = [Head(10.0, "b", 1, "active", "info"), Head(10.001, "b", 2, "announced", "info"),
-             Head(10.004, "a", 1, "passive", "info")]
+    heads = [
+        Head(10.0, "b", 1, "active", "info"),
+        Head(10.001, "b", 2, "announced", "info"),
+        Head(10.004, "a", 1, "passive", "info"),
+    ]
     assert [head.kind for head in timeline.in_order(heads)] == ["passive", "active", "announced"]
 
 
@@ -108,8 +118,10 @@ def test_an_event_of_the_released_version_gives_the_outage_until_the_decision(pa
 def test_a_time_in_which_both_were_off_is_shown_as_off(pair: Pair) -> None:
     pair.now += 3600
     pair.run(1)
-    assert states(pair, "A") == {"A": ["unknown", "active", "off", "active"],
-                                 "B": ["unknown", "passive", "off", "passive"]}
+    assert states(pair, "A") == {
+        "A": ["unknown", "active", "off", "active"],
+        "B": ["unknown", "passive", "off", "passive"],
+    }
 
 
 def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
@@ -141,9 +153,21 @@ def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
 
 
 def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
-    events = [(NOON + number / 10, {
-        "id": 100 + number, "at": "", "kind": ("active", "passive")[number % 2], "severity": "warning", "node": "A",
-        "text": "𝄞" * 500, "evidence": ["x" * 500] * (number % 20 == 0) * 20}) for number in range(5000)]  # fmt: skip
+    events = [
+        (
+            NOON + number / 10,
+            {
+                "id": 100 + number,
+                "at": "",
+                "kind": ("active", "passive")[number % 2],
+                "severity": "warning",
+                "node": "A",
+                "text": "𝄞" * 500,
+                "evidence": ["x" * 500] * (number % 20 == 0) * 20,
+            },
+        )
+        for number in range(5000)
+    ]
     file_of(pair, "B").add(pair.world.a.store.node_id, events)
     pair.dead.add("A")
     pair.now += 600
@@ -253,7 +277,13 @@ def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> 
         events = [(0.0, {"id": at, "kind": "k", "severity": "info", "text": Sentence("%(n)s", n=at)}) for at in ids]
         file.add(node, events, [Sample(at, at, "active", "", None, 0) for at in ids])
     assert [(head.node, head.id) for head in file.heads()] == [
-        ("a", 48), ("a", 49), ("c", 38), ("c", 39), ("d", 58), ("d", 59)]
+        ("a", 48),
+        ("a", 49),
+        ("c", 38),
+        ("c", 39),
+        ("d", 58),
+        ("d", 59),
+    ]
     assert [sample.id for sample in file.samples_after("a", 0, 100)] == [45, 46, 47, 48, 49]
     assert file.path.stat().st_mode & 0o777 == 0o600
 

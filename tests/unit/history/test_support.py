@@ -54,21 +54,38 @@ def test_it_says_what_a_dead_or_older_gateway_did_not_add(pair: Pair, dead: bool
 
 def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     hook = "https://hooks.example/services/T0001/Zx81hookpathsecret?token=Qq72querysecret"
-    targets = [Target("chat", "webhook", hook, password="signing-Kk91"),
-               Target("night", "mail", "mail.example", "gw", 'mail "pw" Mm55', sender="a@x.org",
-                      recipients=("b@x.org",))]
+    targets = [
+        Target("chat", "webhook", hook, password="signing-Kk91"),
+        Target("night", "mail", "mail.example", "gw", 'mail "pw" Mm55', sender="a@x.org", recipients=("b@x.org",)),
+    ]
     held = pair.world.a.service.settings()
     pppoe = [{"name": "fibre", "port": "backup0", "user": "hotel", "password": "dial-Pp17"}]
     wanted = {**held["settings"], "notify": [target.as_dict() for target in targets], "pppoe": pppoe}
     pair.world.a.service.propose(wanted, held["revision"])
     for gateway in pair.world.gateways.values():
-        config = replace(gateway.config, database_url="postgresql://app:Db%2F33pass@localhost/hotel",
-                         services=json.dumps({"guest_checks": [{"secret": "radius-Rr08"}]}))
+        config = replace(
+            gateway.config,
+            database_url="postgresql://app:Db%2F33pass@localhost/hotel",
+            services=json.dumps({"guest_checks": [{"secret": "radius-Rr08"}]}),
+        )
         monkeypatch.setattr(gateway.service._cluster, "config", config)
     key = pair.world.a.store.keys()[0].secret
-    quoted = [hook, "Zx81hookpathsecret", "signing-Kk91", 'mail "pw" Mm55', "dial-Pp17", "Db/33pass", "radius-Rr08",
-              key.hex(), base64.b64encode(key).decode(), "7KQM-2XWP-9RTC-4HVN", "https://old.example/Oo44former",
-              "amqp://user:Uu26other@host", "password=Ww63unknown", "Bearer Bb19bearer"]  # fmt: skip
+    quoted = [
+        hook,
+        "Zx81hookpathsecret",
+        "signing-Kk91",
+        'mail "pw" Mm55',
+        "dial-Pp17",
+        "Db/33pass",
+        "radius-Rr08",
+        key.hex(),
+        base64.b64encode(key).decode(),
+        "7KQM-2XWP-9RTC-4HVN",
+        "https://old.example/Oo44former",
+        "amqp://user:Uu26other@host",
+        "password=Ww63unknown",
+        "Bearer Bb19bearer",
+    ]
     for name in "AB":
         for text in quoted:
             pair.record(name, "stall", "warning", Sentence("It failed: %(why)s", why=text), text)
@@ -78,8 +95,20 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
     found = collected(pair)
     whole = json.dumps(with_keys(found))
-    for secret in ("Zx81", "Qq72", "Kk91", "Mm55", "Pp17", "33pass", "Rr08", *quoted[7:10], "Oo44", "Uu26", "Ww63",
-                   "Bb19"):
+    for secret in (
+        "Zx81",
+        "Qq72",
+        "Kk91",
+        "Mm55",
+        "Pp17",
+        "33pass",
+        "Rr08",
+        *quoted[7:10],
+        "Oo44",
+        "Uu26",
+        "Ww63",
+        "Bb19",
+    ):
         assert secret not in whole
     assert "https://hooks.example/[redacted]" in whole and "It failed: [redacted]" in whole
     assert len(found["gateways"][1]["journal"]["systemd"]) == len(quoted) and not found["missing"]
@@ -88,8 +117,9 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
 def test_no_secret_of_a_former_revision_is_in_it(pair: Pair) -> None:
     for targets in ([Target("chat", "webhook", "https://hooks.example/in/Zx81", password="signing-Kk91")], []):
         held = pair.world.a.service.settings()
-        pair.world.a.service.propose({**held["settings"], "notify": [one.as_dict() for one in targets]},
-                                     held["revision"])  # fmt: skip
+        pair.world.a.service.propose(
+            {**held["settings"], "notify": [one.as_dict() for one in targets]}, held["revision"]
+        )
     pair.record("B", "alarm_notify", "warning", "Cannot POST /in/Zx81 with signing-Kk91")
     for _ in range(2):  # read from the store, then remembered
         assert "Cannot POST [redacted] with [redacted]" in json.dumps(collected(pair))

@@ -42,8 +42,13 @@ def test_the_unit_has_this_machines_paths_and_is_otherwise_the_shipped_one() -> 
 
 
 def test_the_unit_of_a_firmware_in_a_home_with_odd_names() -> None:
-    site = unit.Site("/home/max 100%/app.py", ("/home/max 100%/bin/flask",), "/srv/state",
-                     environment_files=("/etc/env",), writes=("/srv/a b",))
+    site = unit.Site(
+        "/home/max 100%/app.py",
+        ("/home/max 100%/bin/flask",),
+        "/srv/state",
+        environment_files=("/etc/env",),
+        writes=("/srv/a b",),
+    )
     found = unit.read(unit.render(site))
     assert found["ExecStart"] == ['"/home/max 100%%/bin/flask" cluster agent']
     assert found["Environment"] == ['"FLASK_APP=/home/max 100%%/app.py"']
@@ -115,10 +120,14 @@ def test_only_with_the_drop_in_pppd_may_become_root() -> None:
 
 @pytest.mark.parametrize(
     ("given", "found"),
-    [("firmware:app", "{here}/firmware:app"), ("firmware.py", "{here}/firmware.py"),
-     ("pack.web:create('x:y')", "{here}/pack.web:create('x:y')"), (None, "{here}/app.py"),
-     ("elsewhere.installed:app", "elsewhere.installed:app")],
-)  # fmt: skip
+    [
+        ("firmware:app", "{here}/firmware:app"),
+        ("firmware.py", "{here}/firmware.py"),
+        ("pack.web:create('x:y')", "{here}/pack.web:create('x:y')"),
+        (None, "{here}/app.py"),
+        ("elsewhere.installed:app", "elsewhere.installed:app"),
+    ],
+)
 def test_the_app_is_found_from_any_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str | None, found: str
 ) -> None:
@@ -132,8 +141,13 @@ def test_the_app_is_found_from_any_directory(
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A machine on which root writes below a directory, and knows no user but its own."""
-    for module, name in ((unit, "INSTALLED"), (machine, "POLKIT"), (machine, "PPPOE"), (machine, "PPP_PEER"),
-                         (machine, "SYSCTL")):
+    for module, name in (
+        (unit, "INSTALLED"),
+        (machine, "POLKIT"),
+        (machine, "PPPOE"),
+        (machine, "PPP_PEER"),
+        (machine, "SYSCTL"),
+    ):
         monkeypatch.setattr(module, name, tmp_path / str(getattr(module, name)).lstrip("/"))
     monkeypatch.setattr(machine, "write_sysctl", mock.Mock())
     monkeypatch.setattr(os, "geteuid", lambda: 0)
@@ -244,9 +258,15 @@ def test_the_checks_name_steps_of_the_page() -> None:
 
 @pytest.mark.parametrize(
     ("requirement", "good"),
-    [("flask>=3.0", True), ("flask <2,>=1", False), ("flask (>=3)", True), ("no-such-package>=1", False),
-     ("psycopg[binary]!=0.1", True), ("flask", True)],
-)  # fmt: skip
+    [
+        ("flask>=3.0", True),
+        ("flask <2,>=1", False),
+        ("flask (>=3)", True),
+        ("no-such-package>=1", False),
+        ("psycopg[binary]!=0.1", True),
+        ("flask", True),
+    ],
+)
 def test_versions_of_packages(requirement: str, good: bool) -> None:
     assert (list(checks._package(requirement)) == []) is good
 
@@ -254,7 +274,7 @@ def test_versions_of_packages(requirement: str, good: bool) -> None:
 @pytest.mark.parametrize(
     ("uids", "status", "found"),
     [((), 200, []), ((0,), 200, ["web_root"]), ((), 503, ["web_agent"])],
-)  # fmt: skip
+)
 def test_the_web_app_may_run_as_whoever_reaches_the_agent(uids: tuple[int, ...], status: int, found: list[str]) -> None:
     """Root and the agent's own user do without being named."""
 
@@ -296,8 +316,13 @@ def _page(name: str) -> str:
 
 
 def _bash(text: str, programs: Path) -> str:
-    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=300,
-                          env={"PATH": f"{programs}:/usr/bin:/bin"})  # fmt: skip
+    done = subprocess.run(
+        ["/bin/bash", "-c", text],
+        capture_output=True,
+        text=True,
+        timeout=300,
+        env={"PATH": f"{programs}:/usr/bin:/bin"},
+    )
     return done.stdout
 
 

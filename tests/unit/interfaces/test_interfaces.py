@@ -66,15 +66,23 @@ def test_they_survive_their_dict_form() -> None:
     assert "interfaces" not in to_dict(GOOD), "so that the digest of older settings stays what it was"
 
 
-@pytest.mark.parametrize("rows", [
-    "wan0", [[]], [{"port": "wan0"}], [{"port": "wan0", "addresses": {A: "203.0.113.2/29"}}],
-    [{"port": "wan0", "addresses": {A: ["nonsense"]}}], [{"port": "wan0", "addresses": {A: [1]}}],
-    [{"port": "a\x00", "addresses": {A: ["203.0.113.2/29"]}}], [{"port": "x" * 129, "addresses": {A: ["1.2.3.4/8"]}}],
-    [{"port": "wan0", "addresses": {A: ["203.0.113.2/29"]}, "apart": "yes"}],
-    [{"port": "wan0", "addresses": {node: ["203.0.113.2/29"] for node in (A, B, "c")}}],
-    [{"port": "wan0", "addresses": {A: ["203.0.113.2/29"] * (MAX_ADDRESSES + 1)}}],
-    [{"port": f"wan{at}", "addresses": {A: ["203.0.113.2/29"]}} for at in range(MAX_INTERFACES + 1)],
-])
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "wan0",
+        [[]],
+        [{"port": "wan0"}],
+        [{"port": "wan0", "addresses": {A: "203.0.113.2/29"}}],
+        [{"port": "wan0", "addresses": {A: ["nonsense"]}}],
+        [{"port": "wan0", "addresses": {A: [1]}}],
+        [{"port": "a\x00", "addresses": {A: ["203.0.113.2/29"]}}],
+        [{"port": "x" * 129, "addresses": {A: ["1.2.3.4/8"]}}],
+        [{"port": "wan0", "addresses": {A: ["203.0.113.2/29"]}, "apart": "yes"}],
+        [{"port": "wan0", "addresses": {node: ["203.0.113.2/29"] for node in (A, B, "c")}}],
+        [{"port": "wan0", "addresses": {A: ["203.0.113.2/29"] * (MAX_ADDRESSES + 1)}}],
+        [{"port": f"wan{at}", "addresses": {A: ["203.0.113.2/29"]}} for at in range(MAX_INTERFACES + 1)],
+    ],
+)
 def test_what_is_malformed_is_refused(rows: Any) -> None:
     with pytest.raises(ChecksFailed):
         from_dict({**to_dict(GOOD), "interfaces": rows})
@@ -102,50 +110,73 @@ def test_an_alias_is_not_what_was_entered_for_a_gateway_that_is_away() -> None:
     assert {"aliases.0.address": "is_own"}.items() <= {one.field: one.key for one in findings if one.blocking}.items()
 
 
-@pytest.mark.parametrize(("settings", "fields"), [
-    (having(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
-    (having(own("wan0", b="203.0.113.4/29")), {}),
-    # the same address on both, or twice on one
-    (having(own("wan0", "203.0.113.2/29", "203.0.113.2/29")),
-     {f"interfaces.wan0.{A}": "duplicate", f"interfaces.wan0.{B}": "duplicate"}),
-    (having(own("wan0", b="203.0.113.3/29 203.0.113.3/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-    (having(own("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-    (having(own("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
-    # shared addresses
-    (having(own("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
-            aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),)),
-     {f"interfaces.lan0.{B}": "is_shared", "aliases.0.address": "is_own"}),
-    # one subnet, or ticked
-    (having(own("wan0", "203.0.113.2/29", "203.0.113.9/29")),
-     {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"}),
-    (having(own("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
-    (having(own("wan0", "203.0.113.2/29", "203.0.113.3/28")),
-     {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"}),
-    (having(own("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
-    # no host's address
-    (having(own("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    (having(own("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    (having(own("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    (having(own("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    (having(own("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    (having(own("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-    # no overlap with another port
-    (having(own("wan0", b="10.0.0.9/16", apart=True)), {f"interfaces.wan0.{B}": "subnet_overlap"}),
-    (having(own("wan0", b="203.0.113.3/29"), own("wan1", b="203.0.113.5/30", apart=True)),
-     {f"interfaces.wan0.{B}": "subnet_overlap", f"interfaces.wan1.{B}": "port_missing"}),
-    (having(own("wan0", b="10.20.0.9/24", apart=True), networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),)),
-     {f"interfaces.wan0.{B}": "subnet_overlap", "networks.0.address": "subnet_overlap"}),
-    # ports
-    (having(own("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
-    (having(own("wan9", "192.0.2.1/30", "192.0.2.2/30")),
-     {f"interfaces.wan9.{A}": "port_missing", f"interfaces.wan9.{B}": "port_missing"}),
-    (having(own("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
-    (having(own("wan0", b="203.0.113.3/29"), own("wan0", "203.0.113.2/29")), {"interfaces.wan0.": "duplicate"}),
-    (having(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
-     {f"interfaces.wan0.{'cc' * 16}": "interface_node"}),
-    # what depends on them
-    (having(own("lan0", b="10.0.0.3/24 2001:db8::2/64")), {f"links.service.{B}.address": "address_missing"}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("settings", "fields"),
+    [
+        (having(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
+        (having(own("wan0", b="203.0.113.4/29")), {}),
+        # the same address on both, or twice on one
+        (
+            having(own("wan0", "203.0.113.2/29", "203.0.113.2/29")),
+            {f"interfaces.wan0.{A}": "duplicate", f"interfaces.wan0.{B}": "duplicate"},
+        ),
+        (having(own("wan0", b="203.0.113.3/29 203.0.113.3/29")), {f"interfaces.wan0.{B}": "duplicate"}),
+        (having(own("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
+        (having(own("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
+        # shared addresses
+        (
+            having(
+                own("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
+                aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),),
+            ),
+            {f"interfaces.lan0.{B}": "is_shared", "aliases.0.address": "is_own"},
+        ),
+        # one subnet, or ticked
+        (
+            having(own("wan0", "203.0.113.2/29", "203.0.113.9/29")),
+            {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
+        ),
+        (having(own("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
+        (
+            having(own("wan0", "203.0.113.2/29", "203.0.113.3/28")),
+            {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
+        ),
+        (having(own("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
+        # no host's address
+        (having(own("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (having(own("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (having(own("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (having(own("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (having(own("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (having(own("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        # no overlap with another port
+        (having(own("wan0", b="10.0.0.9/16", apart=True)), {f"interfaces.wan0.{B}": "subnet_overlap"}),
+        (
+            having(own("wan0", b="203.0.113.3/29"), own("wan1", b="203.0.113.5/30", apart=True)),
+            {f"interfaces.wan0.{B}": "subnet_overlap", f"interfaces.wan1.{B}": "port_missing"},
+        ),
+        (
+            having(
+                own("wan0", b="10.20.0.9/24", apart=True), networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),)
+            ),
+            {f"interfaces.wan0.{B}": "subnet_overlap", "networks.0.address": "subnet_overlap"},
+        ),
+        # ports
+        (having(own("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
+        (
+            having(own("wan9", "192.0.2.1/30", "192.0.2.2/30")),
+            {f"interfaces.wan9.{A}": "port_missing", f"interfaces.wan9.{B}": "port_missing"},
+        ),
+        (having(own("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
+        (having(own("wan0", b="203.0.113.3/29"), own("wan0", "203.0.113.2/29")), {"interfaces.wan0.": "duplicate"}),
+        (
+            having(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
+            {f"interfaces.wan0.{'cc' * 16}": "interface_node"},
+        ),
+        # what depends on them
+        (having(own("lan0", b="10.0.0.3/24 2001:db8::2/64")), {f"links.service.{B}.address": "address_missing"}),
+    ],
+)
 def test_the_rules_of_own_addresses(settings: Settings, fields: dict[str, str]) -> None:
     assert found(settings) == fields
 
@@ -178,8 +209,12 @@ def test_another_network_than_the_other_gateway_has_now_is_told() -> None:
 
 
 def test_rows_are_ports_with_set_addresses_but_not_the_cables() -> None:
-    ports = [*WITH_WAN[A], {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]}, port("free0", ""),
-             {**port("ppp0", "", "192.0.2.9/32"), "kind": "ppp"}]
+    ports = [
+        *WITH_WAN[A],
+        {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
+        port("free0", ""),
+        {**port("ppp0", "", "192.0.2.9/32"), "kind": "ppp"},
+    ]
     settings = to_dict(having(own("wan0", b="203.0.113.4/29"), own("gone0", "192.0.2.1/30")))
     assert edit.rows(settings, A, ports) == [
         Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False),
@@ -196,7 +231,8 @@ def test_a_port_with_more_addresses_than_can_be_entered_keeps_them_all() -> None
     assert [row.port for row in shown] == ["wan1"] and edit.crowded_ports(ports) == ["wan0"]
     told = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
     assert list(told.found) == ["wan1"] and told.unmatched == (
-        "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
+        "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",
+    )
     settings = to_dict(having(own("wan0", b=many[0])))
     (row,) = edit.rows(settings, A, ports[:1])
     assert row.mine == () and edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
@@ -216,9 +252,14 @@ def test_what_is_only_shown_is_not_stated() -> None:
 
 def test_identical_and_partly_different_names() -> None:
     settings = to_dict(GOOD)
-    theirs = [port("wan0", "", "203.0.113.3/29", "fe80::3/64", "junk"), port("lan0", ""),
-              port("sync0", "", "10.9.0.2/24"), port("eth7", "", "192.0.2.9/24"), port("free7", ""),
-              {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]}]
+    theirs = [
+        port("wan0", "", "203.0.113.3/29", "fe80::3/64", "junk"),
+        port("lan0", ""),
+        port("sync0", "", "10.9.0.2/24"),
+        port("eth7", "", "192.0.2.9/24"),
+        port("free7", ""),
+        {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
+    ]
     told = edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
     assert told.found == {"wan0": ("203.0.113.3/29",)}
     assert list(told.unmatched) == [
@@ -247,13 +288,13 @@ def test_hostile_names_fill_nothing_and_are_cut_short() -> None:
 
 @given(st.lists(st.text(max_size=20)))
 def test_only_identical_names_are_ever_filled(names: list[str]) -> None:
-    told = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"],
-                                   [port(name, "", "203.0.113.3/24") for name in names])
+    told = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names])
     assert set(told.found) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
 
 
 @pytest.mark.parametrize(
-    "text", ["203.0.113.3", "203.0.113.3/99", "junk", "1.2.3.4/8 " * 9, "127.0.0.1/8", "fe80::1/64"])
+    "text", ["203.0.113.3", "203.0.113.3/99", "junk", "1.2.3.4/8 " * 9, "127.0.0.1/8", "fe80::1/64"]
+)
 def test_what_is_no_address_is_not_taken(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
         edit.addresses(text)
@@ -272,8 +313,10 @@ def test_reading_back_says_what_the_kernels_have() -> None:
     assert told(None)[1] == ("B", False, "did not answer")
     assert told([])[1] == ("B", False, "has no such interface")
     assert told([port("wan0", "", "203.0.113.9/29")])[1] == (
-        "B", False,
-        "has 203.0.113.9/29; 203.0.113.4/29 is missing; 203.0.113.9/29 is not in these settings")
+        "B",
+        False,
+        "has 203.0.113.9/29; 203.0.113.4/29 is missing; 203.0.113.9/29 is not in these settings",
+    )
 
 
 # Both gateways
@@ -342,6 +385,7 @@ def test_an_own_address_and_the_link_that_ends_on_it_change_together(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The new address is not there to be tried before."""
+
     def reachable(route: Any, _port: int) -> str:
         own = [address for one in world.a.heartbeat.own_ports for address in one["addresses"]]
         return "" if any(route.local == address.split("/")[0] for address in own) else "cannot assign"
@@ -352,8 +396,12 @@ def test_an_own_address_and_the_link_that_ends_on_it_change_together(
     for address in ("10.0.0.1/24", "10.0.0.11/24"):
         held = service.settings()
         links = [one for one in held["settings"]["links"] if one["kind"] != "service"]
-        links.append({"kind": "service", "ends": {
-            a: {"port": "lan0", "address": address}, b: {"port": "lan0", "address": "10.0.0.2/24"}}})
+        links.append(
+            {
+                "kind": "service",
+                "ends": {a: {"port": "lan0", "address": address}, b: {"port": "lan0", "address": "10.0.0.2/24"}},
+            }
+        )
         wanted = {**held["settings"], "links": links, "interfaces": interfaces}
         assert service.propose(wanted, held["revision"])["delivered"]
         interfaces = [{"port": "lan0", "addresses": {a: ["10.0.0.11/24"]}}]
@@ -433,9 +481,16 @@ def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
     assert [one.text for one in findings] == ["B still has 203.0.113.4 on wan0."]
 
 
-@pytest.mark.parametrize("names", [
-    [f"port{at}" for at in range(10_000)], ["wan0\x1b[2J"], ["x" * 200], ["\u202ewan0"], ["\ud800"],
-])
+@pytest.mark.parametrize(
+    "names",
+    [
+        [f"port{at}" for at in range(10_000)],
+        ["wan0\x1b[2J"],
+        ["x" * 200],
+        ["\u202ewan0"],
+        ["\ud800"],
+    ],
+)
 def test_names_that_no_gateway_of_ours_tells_are_not_passed_on(world: World, names: list[str]) -> None:
     world.b.heartbeat.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
     with pytest.raises(PeerUnavailable, match=r"cannot be read|not come from the other gateway"):

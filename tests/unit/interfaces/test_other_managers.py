@@ -36,13 +36,16 @@ def tree(root: Path, **files: str) -> Path:
 
 
 def networkd(root: Path, network: str, state: str = "configured") -> Path:
-    return tree(root, **{
-        "proc__77__comm": "systemd-network\n",
-        "run__systemd__netif__links__3": f"# private\nADMIN_STATE={state}\n"
-                                         "NETWORK_FILE=/etc/systemd/network/20-lan.network\n",
-        "run__systemd__netif__links__4": "ADMIN_STATE=unmanaged\n",
-        "etc__systemd__network__20-lan.network": network,
-    })  # fmt: skip
+    return tree(
+        root,
+        **{
+            "proc__77__comm": "systemd-network\n",
+            "run__systemd__netif__links__3": f"# private\nADMIN_STATE={state}\n"
+            "NETWORK_FILE=/etc/systemd/network/20-lan.network\n",
+            "run__systemd__netif__links__4": "ADMIN_STATE=unmanaged\n",
+            "etc__systemd__network__20-lan.network": network,
+        },
+    )
 
 
 def test_nothing_else_is_there(tmp_path: Path) -> None:
@@ -90,11 +93,14 @@ def test_ports_of_another_network_namespace_are_not_theirs(tmp_path: Path) -> No
 
 
 def test_network_manager(tmp_path: Path) -> None:
-    root = tree(tmp_path, **{
-        "proc__9__comm": "NetworkManager\n",
-        "run__NetworkManager__devices__3": "[device]\nmanaged=true\nconnection-uuid=1\n",
-        "run__NetworkManager__devices__4": "[device]\nmanaged=false\n",
-    })  # fmt: skip
+    root = tree(
+        tmp_path,
+        **{
+            "proc__9__comm": "NetworkManager\n",
+            "run__NetworkManager__devices__3": "[device]\nmanaged=true\nconnection-uuid=1\n",
+            "run__NetworkManager__devices__4": "[device]\nmanaged=false\n",
+        },
+    )
     (found,) = find_managers(PORTS, ADDRESSES, root)
     assert (found.managed, found.removes) == (("lan0",), ("lan0",))
 
@@ -125,10 +131,15 @@ def test_a_link_that_network_manager_gives_up_without_a_carrier(tmp_path: Path) 
 
 
 def test_shared_addresses_in_others_files(tmp_path: Path) -> None:
-    root = tree(tmp_path, **{
-        "etc__netplan__01.yaml": "network:\n  ethernets:\n    lan0: {addresses: [10.0.0.100/24, 'fd00:0:0::100/64']}\n",
-        "etc__network__interfaces": "iface lan0 inet static\n  # address 10.0.0.100\n  address 10.0.0.10\n",
-    })  # fmt: skip
+    root = tree(
+        tmp_path,
+        **{
+            "etc__netplan__01.yaml": (
+                "network:\n  ethernets:\n    lan0: {addresses: [10.0.0.100/24, 'fd00:0:0::100/64']}\n"
+            ),
+            "etc__network__interfaces": "iface lan0 inet static\n  # address 10.0.0.100\n  address 10.0.0.10\n",
+        },
+    )
     (found,) = find_managers(PORTS, ADDRESSES, root)
     assert found == OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))
     (root / "etc/netplan/01.yaml").write_text("network: {renderer: networkd}\n")
@@ -152,8 +163,13 @@ def test_pipes_links_and_long_files_hold_nobody_up(tmp_path: Path) -> None:
 def test_hostile_content_survives(tmp_path: Path, content: bytes, head: str) -> None:
     root = networkd(tmp_path, "[Network]\n")
     tree(root, proc__9__comm="NetworkManager", etc__netplan__a="")
-    for name in ("run/systemd/netif/links/3", "run/NetworkManager/devices/3", "etc/netplan/a.yaml",
-                 "etc/systemd/network/20-lan.network", "etc/systemd/networkd.conf"):  # fmt: skip
+    for name in (
+        "run/systemd/netif/links/3",
+        "run/NetworkManager/devices/3",
+        "etc/netplan/a.yaml",
+        "etc/systemd/network/20-lan.network",
+        "etc/systemd/networkd.conf",
+    ):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_bytes(head.encode() + content)
     names = {one.name for one in find_managers(PORTS, ADDRESSES, root)}
@@ -176,10 +192,16 @@ def test_a_file_whose_name_can_be_none_is_passed_over(tmp_path: Path) -> None:
 
 
 def test_what_is_found_is_told_with_a_remedy_and_blocks_nothing() -> None:
-    found = list(check_managers([
-        OtherManager("systemd-networkd", ("lan0",), ("lan0",), True), OtherManager("netplan", lists=("10.0.0.100",)),
-        OtherManager("NetworkManager"),
-    ], routes=True))  # fmt: skip
+    found = list(
+        check_managers(
+            [
+                OtherManager("systemd-networkd", ("lan0",), ("lan0",), True),
+                OtherManager("netplan", lists=("10.0.0.100",)),
+                OtherManager("NetworkManager"),
+            ],
+            routes=True,
+        )
+    )
     assert [(one.key, one.blocking) for one in found] == [("port_managed", False), ("address_listed", False)]
     assert "addresses and routes" in found[0].text and "KeepConfiguration=yes" in found[0].remedy
 

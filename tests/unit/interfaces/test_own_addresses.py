@@ -157,9 +157,7 @@ def test_a_port_that_comes_later_gets_its_address_then(tmp_path: Path) -> None:
     assert machine.own.restore(stated("203.0.113.3/29")) == "set again" and machine.addresses == ["203.0.113.3/29"]
 
 
-def test_a_firmware_that_sets_them_itself_is_told_by_the_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses.HOST_TIMEOUT_S", 0)
     machine = Machine(tmp_path, "203.0.113.9/29", by_host=True)
     machine.change("203.0.113.3/29")
@@ -179,8 +177,10 @@ def test_a_firmware_that_sets_them_itself_is_told_by_the_file(
     assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}, "another cluster that says nothing of it takes nothing back"
 
 
-@pytest.mark.parametrize("content", ["", "{", "[]", "[" * 100_000, "9" * 5000,
-                                     '{"in_cluster": true, "ports": {"wan0": ["x"]}, "replaced": {}}'])
+@pytest.mark.parametrize(
+    "content",
+    ["", "{", "[]", "[" * 100_000, "9" * 5000, '{"in_cluster": true, "ports": {"wan0": ["x"]}, "replaced": {}}'],
+)
 def test_a_damaged_file_stops_nothing(tmp_path: Path, content: str) -> None:
     (tmp_path / FILE).write_text(content)
     machine = Machine(tmp_path, "203.0.113.9/29")

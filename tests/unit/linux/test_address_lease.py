@@ -181,13 +181,9 @@ def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_
     settings = replace(
         GOOD,
         networks=(Network(ip_interface("10.20.0.1/16"), "lan1"), Network(ip_interface("10.21.0.1/16"), "lan0")),
-        aliases=tuple(
-            Alias(ip_interface(f"10.5{at % 3}.0.{at // 3 + 1}/32"), f"lan{at % 3}") for at in range(300)
-        ),
+        aliases=tuple(Alias(ip_interface(f"10.5{at % 3}.0.{at // 3 + 1}/32"), f"lan{at % 3}") for at in range(300)),
     )
-    assert watched(settings) == {
-        "lan0": ["10.0.0.100", "2001:db8::100"], "lan1": ["10.20.0.1"], "lan2": ["10.52.0.1"]
-    }
+    assert watched(settings) == {"lan0": ["10.0.0.100", "2001:db8::100"], "lan1": ["10.20.0.1"], "lan2": ["10.52.0.1"]}
 
 
 def test_a_heartbeat_has_room_for_the_watched_ports() -> None:

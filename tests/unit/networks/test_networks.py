@@ -43,9 +43,7 @@ def found(settings: Settings, ports: Any = WITH_VLAN, blocking: bool = True) -> 
     return {one.field: one.key for one in rules.check(settings, ports) if one.blocking is blocking}
 
 
-ADVERTISED = replace(
-    FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac", dns=ip_address("2001:db8:20::1")))
-)
+ADVERTISED = replace(FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac", dns=ip_address("2001:db8:20::1"))))
 
 
 # The form
@@ -100,8 +98,10 @@ def test_what_is_malformed_is_refused(wrong: dict[str, Any]) -> None:
 
 JUNK = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(max_size=20) | st.sampled_from(["10.0.0.7/32", "::1", "lan0"]),
-    lambda inner: st.lists(inner, max_size=3)
-    | st.dictionaries(st.sampled_from(["address", "port", "note", "destination", "via", "name"]), inner, max_size=4),
+    lambda inner: (
+        st.lists(inner, max_size=3)
+        | st.dictionaries(st.sampled_from(["address", "port", "note", "destination", "via", "name"]), inner, max_size=4)
+    ),
     max_leaves=12,
 )
 
@@ -144,7 +144,8 @@ def test_advertised_networks_of_a_port_fit_into_a_packet() -> None:
 
 
 @pytest.mark.parametrize(
-    ("destination", "via"), [("2001:db8:77::/64", "2001:db8:20::9%lan0"), ("2001:db8:77::%lan0/64", "2001:db8:20::9")])
+    ("destination", "via"), [("2001:db8:77::/64", "2001:db8:20::9%lan0"), ("2001:db8:77::%lan0/64", "2001:db8:20::9")]
+)
 def test_no_address_of_a_route_names_a_port(destination: str, via: str) -> None:
     """The kernel is not told one: nothing that comes in may bring it."""
     rows = [{"destination": destination, "via": via, "port": None}]
@@ -238,10 +239,15 @@ def test_a_route_goes_through_a_shared_network(route: Route, field: str) -> None
 @pytest.mark.parametrize(
     ("destination", "refused"),
     [
-        ("10.9.0.2/32", True), ("10.9.0.0/25", True), ("10.9.0.0/24", True), ("10.8.0.2/32", True),
-        ("10.0.0.0/8", False), ("0.0.0.0/0", False), ("10.9.1.0/24", False),
+        ("10.9.0.2/32", True),
+        ("10.9.0.0/25", True),
+        ("10.9.0.0/24", True),
+        ("10.8.0.2/32", True),
+        ("10.0.0.0/8", False),
+        ("0.0.0.0/0", False),
+        ("10.9.1.0/24", False),
     ],
-)  # fmt: skip
+)
 def test_no_route_takes_the_other_gateway_off_its_link(destination: str, refused: bool) -> None:
     route = replace(UPSTREAM, destination=ip_network(destination))
     assert found(replace(FULL, routes=(route,))) == ({"routes.0.destination": "destination"} if refused else {})

@@ -51,22 +51,48 @@ def test_good_ones_are_taken() -> None:
         (MAIL, {"kind": "pigeon"}, "kind"),
         (MAIL, {"security": "rot13"}, "security"),
         (MAIL, {"security": "none"}, "security"),
-        *((MAIL, {"address": bad}, "address") for bad in (
-            "", "a b", "x:0", "x:99999", "http://x", "-x", "x/y", "u@x", "x?y")),
+        *(
+            (MAIL, {"address": bad}, "address")
+            for bad in ("", "a b", "x:0", "x:99999", "http://x", "-x", "x/y", "u@x", "x?y")
+        ),
         *((MAIL, {"sender": bad}, "sender") for bad in ("", "x", "a@b>", "a@b c", "a,b@c", "<a@b>", "ä@b")),
         (MAIL, {"recipients": ()}, "recipients"),
         (MAIL, {"recipients": ("a@b", "b")}, "recipients"),
         (MAIL, {"least": "worst"}, "least"),
         (MAIL, {"repeat_min": 0}, "repeat_min"),
         (MAIL, {"remind_h": 9999}, "remind_h"),
-        *((HOOK, {"address": bad}, "address") for bad in (
-            "", "ftp://x/", "file:///etc/passwd", "https://", "https://u:p@x/", "https://x/#y", "https://x/ y", "//x/",
-            "https://x:0/", "https://ä/")),
+        *(
+            (HOOK, {"address": bad}, "address")
+            for bad in (
+                "",
+                "ftp://x/",
+                "file:///etc/passwd",
+                "https://",
+                "https://u:p@x/",
+                "https://x/#y",
+                "https://x/ y",
+                "//x/",
+                "https://x:0/",
+                "https://ä/",
+            )
+        ),
         (HOOK, {"fingerprint": "abc"}, "fingerprint"),
-        *((LOG, {"address": bad}, "address") for bad in (
-            "", "x:514", "http://x", "unix:", "unix:log", "unix://x/log", "udp://x/y", "udp://", "unix:/" + "x" * 110)),
+        *(
+            (LOG, {"address": bad}, "address")
+            for bad in (
+                "",
+                "x:514",
+                "http://x",
+                "unix:",
+                "unix:log",
+                "unix://x/log",
+                "udp://x/y",
+                "udp://",
+                "unix:/" + "x" * 110,
+            )
+        ),
     ],
-)  # fmt: skip
+)
 def test_what_makes_no_sense_is_refused_at_its_field(target: Target, changes: dict[str, Any], field: str) -> None:
     assert set(found(replace(target, **changes))) == {f"notify.0.{field}"}
 
@@ -78,11 +104,17 @@ def test_two_of_a_name_are_refused() -> None:
 @pytest.mark.parametrize(
     "changes",
     [
-        {"password": "topsecret\n"}, {"password": ["topsecret"]}, {"repeat_min": "topsecret"}, {"more": "topsecret"},
-        {"recipients": "topsecret"}, {"recipients": ["topsecret\n"]}, {"enabled": "topsecret"},
-        {"password": "topsecret" * 50}, {"recipients": ["a@b"] * 99},
+        {"password": "topsecret\n"},
+        {"password": ["topsecret"]},
+        {"repeat_min": "topsecret"},
+        {"more": "topsecret"},
+        {"recipients": "topsecret"},
+        {"recipients": ["topsecret\n"]},
+        {"enabled": "topsecret"},
+        {"password": "topsecret" * 50},
+        {"recipients": ["a@b"] * 99},
     ],
-)  # fmt: skip
+)
 def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[str, Any]) -> None:
     data = to_dict(FULL)
     data["notify"][0] |= changes
@@ -100,8 +132,13 @@ def test_no_password_is_in_what_people_see() -> None:
 def test_a_stored_password_goes_nowhere_else() -> None:
     shown = rules.masked(to_dict(FULL))
     assert from_dict(rules.filled(shown, FULL)) == FULL
-    for change in ({"address": "evil.example"}, {"user": "x"}, {"security": "none"}, {"kind": "webhook"},
-                   {"fingerprint": "00" * 32}):  # fmt: skip
+    for change in (
+        {"address": "evil.example"},
+        {"user": "x"},
+        {"security": "none"},
+        {"kind": "webhook"},
+        {"fingerprint": "00" * 32},
+    ):
         moved = {**shown, "notify": [{**shown["notify"][0], **change}]}
         assert rules.filled(moved, FULL)["notify"][0]["password"] == "", change
     assert [one.field for one in rules.missing(from_dict(shown))] == ["notify.0.password"]

@@ -38,7 +38,7 @@ from flask_hsmx_cluster.notify.sender import SenderProcess
 AT = "2030-01-02T03:04:05.000+00:00"
 DEAD = Notice(
     "raised", "peer@a", "peer", "gateway-a", "critical", "gateway-b is not heard. Äh.", "Check it.", AT, id="n1"
-)  # fmt: skip
+)
 DISK = Notice("over", "disk@a", "disk", "gateway-a", "warning", "The disk is nearly full.", at=AT, id="n2")
 MESSAGE = Message("gateway-a", "c" * 32, AT, (DEAD, DISK))
 MAIL = Target("night", "mail", "", sender="gateway@example.com", recipients=("night@example.com", "x@example.com"))
@@ -65,15 +65,18 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Certificate:
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     start = datetime.datetime(2020, 1, 1)
     made = (
-        x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
-        .serial_number(1).not_valid_before(start).not_valid_after(start + datetime.timedelta(days=36500))
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(1)
+        .not_valid_before(start)
+        .not_valid_after(start + datetime.timedelta(days=36500))
         .sign(key, hashes.SHA256())
-    )  # fmt: skip
+    )
     path = tmp_path_factory.mktemp("tls") / "server.pem"
     path.write_bytes(
-        key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
+        key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         + made.public_bytes(serialization.Encoding.PEM)
     )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -223,8 +226,9 @@ def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
     assert read["To"] == "night@example.com, x@example.com" and read["Auto-Submitted"] == "auto-generated"
     assert "What to do: Check it." in read.get_content()
     assert [word.upper() for word in box.words if word.upper().startswith("RCPT")] == [
-        "RCPT TO:<NIGHT@EXAMPLE.COM>", "RCPT TO:<X@EXAMPLE.COM>",
-    ]  # fmt: skip
+        "RCPT TO:<NIGHT@EXAMPLE.COM>",
+        "RCPT TO:<X@EXAMPLE.COM>",
+    ]
 
 
 def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certificate: Certificate) -> None:
@@ -388,8 +392,9 @@ def test_a_webhook_gets_signed_json() -> None:
     told = json.loads(body)
     assert path == "/alarms?a=1" and told["severity"] == "critical" and told["gateway"] == "gateway-a"
     assert [(one["state"], one["key"], one["id"]) for one in told["news"]] == [
-        ("raised", "peer", "n1"), ("over", "disk", "n2"),
-    ]  # fmt: skip
+        ("raised", "peer", "n1"),
+        ("over", "disk", "n2"),
+    ]
 
 
 def test_a_success_with_a_broken_body_is_a_success() -> None:

@@ -27,10 +27,13 @@ MAIL = Target("night", "mail", "", sender="gateway@example.com", recipients=("ni
 TEXT = Sentence("%(name)s fails: %(why)s", name="100% {DNS}", why=Sentence("the disk is full"))
 ALARM = Notice("raised", "disk@a", "disk", "gateway-a", "critical", TEXT, Sentence("Free some disk space."), AT, id="1")
 GERMAN = {
-    "%(name)s fails: %(why)s": "%(name)s schlägt fehl: %(why)s", "the disk is full": "die Platte ist voll",
-    "Free some disk space.": "Platz schaffen.", "What to do: %(remedy)s": "Abhilfe: %(remedy)s",
-    "critical": "kritisch", "User: %(user)s": "Benutzer: %(user)s",
-}  # fmt: skip
+    "%(name)s fails: %(why)s": "%(name)s schlägt fehl: %(why)s",
+    "the disk is full": "die Platte ist voll",
+    "Free some disk space.": "Platz schaffen.",
+    "What to do: %(remedy)s": "Abhilfe: %(remedy)s",
+    "critical": "kritisch",
+    "User: %(user)s": "Benutzer: %(user)s",
+}
 IN_GERMAN = "100% {DNS} schlägt fehl: die Platte ist voll"
 
 
@@ -58,8 +61,10 @@ def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
     written = mail.written(MAIL, in_sender(ALARM))
     assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}" and written["Content-Language"] == "de"
     assert written.get_content().splitlines()[:3] == [
-        "ALARM (kritisch), gateway-a, 2. Jan. 2030, 04:04:05 CET", IN_GERMAN, "Abhilfe: Platz schaffen.",
-    ]  # fmt: skip
+        "ALARM (kritisch), gateway-a, 2. Jan. 2030, 04:04:05 CET",
+        IN_GERMAN,
+        "Abhilfe: Platz schaffen.",
+    ]
     assert written.as_bytes().isascii()
 
 
@@ -67,8 +72,11 @@ def test_syslog_and_webhooks_stay_english() -> None:
     message = in_sender(replace(ALARM, kind="reminder", user="anna"))
     assert syslog.written(message.news[0], "a").decode().endswith(f"STILL: gateway-a: {TEXT} Free some disk space.")
     assert webhook.content(message)["text"].splitlines()[:4] == [
-        "STILL (critical), gateway-a, 2030-01-02 03:04:05 UTC", TEXT, "What to do: Free some disk space.", "",
-    ]  # fmt: skip
+        "STILL (critical), gateway-a, 2030-01-02 03:04:05 UTC",
+        TEXT,
+        "What to do: Free some disk space.",
+        "",
+    ]
 
 
 def test_an_e_mail_names_the_user_of_an_event() -> None:

@@ -278,10 +278,15 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
 
 @pytest.mark.parametrize(
     "told",
-    [{}, {"alarms": [{}], "events": [], "waiting": {}}, {"alarms": [], "events": [1], "waiting": {}},
-     {"alarms": [], "events": [], "waiting": [1]}, {"alarms": 7, "events": [], "waiting": {}},
-     {"alarms": [], "events": [], "waiting": {"noc": [{"kind": "x"}]}}],
-)  # fmt: skip
+    [
+        {},
+        {"alarms": [{}], "events": [], "waiting": {}},
+        {"alarms": [], "events": [1], "waiting": {}},
+        {"alarms": [], "events": [], "waiting": [1]},
+        {"alarms": 7, "events": [], "waiting": {}},
+        {"alarms": [], "events": [], "waiting": {"noc": [{"kind": "x"}]}},
+    ],
+)
 def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
     from flask_hsmx_cluster.errors import RequestRefused
 
@@ -305,22 +310,38 @@ def test_which_alarms_are_one_on_both_gateways() -> None:
 
 def test_which_events_are_told() -> None:
     def rows(*kinds: tuple[str, str]) -> list[dict[str, Any]]:
-        return [{"id": at, "kind": kind, "severity": severity, "text": "x", "at": "t"}
-                for at, (kind, severity) in enumerate(kinds)]  # fmt: skip
+        return [
+            {"id": at, "kind": kind, "severity": severity, "text": "x", "at": "t"}
+            for at, (kind, severity) in enumerate(kinds)
+        ]
 
-    told = events(rows(("active", "info"), ("settings", "info"), ("alarm_disk", "warning"), ("degraded", "critical"),
-                       ("was_replaced", "critical"), ("terms_used_up", "critical"),
-                       ("both_active", "critical"), ("own_addresses_failed", "warning")), "A")  # fmt: skip
+    told = events(
+        rows(
+            ("active", "info"),
+            ("settings", "info"),
+            ("alarm_disk", "warning"),
+            ("degraded", "critical"),
+            ("was_replaced", "critical"),
+            ("terms_used_up", "critical"),
+            ("both_active", "critical"),
+            ("own_addresses_failed", "warning"),
+        ),
+        "A",
+    )
     assert [(one.key, one.severity) for one in told] == [
-        ("active", "warning"), ("both_active", "critical"), ("own_addresses_failed", "warning"),
-    ]  # fmt: skip
+        ("active", "warning"),
+        ("both_active", "critical"),
+        ("own_addresses_failed", "warning"),
+    ]
 
 
 def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so() -> None:
     status: dict[str, Any] = {
-        "node": {"role": "active", "maintenance_left_s": None}, "peer": {"maintenance": False}, "alarms": [],
+        "node": {"role": "active", "maintenance_left_s": None},
+        "peer": {"maintenance": False},
+        "alarms": [],
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
-    }  # fmt: skip
+    }
     found = not_ready(status)
     assert found is not None and "The passive gateway is not healthy." in found.text
     assert not_ready({**status, "alarms": [{"severity": "critical"}]}) is None

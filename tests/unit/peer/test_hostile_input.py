@@ -28,9 +28,19 @@ DEEP = b"[" * 100_000
 
 @pytest.mark.parametrize(
     "data",
-    [b'"\\ud800"', b'{"\\udc00": 1}', b'"\xed\xa0\x80"', b"NaN", b"[Infinity]", b"1e999", DEEP, b"1" * 5000,
-     b"\xff", b""],
-)  # fmt: skip
+    [
+        b'"\\ud800"',
+        b'{"\\udc00": 1}',
+        b'"\xed\xa0\x80"',
+        b"NaN",
+        b"[Infinity]",
+        b"1e999",
+        DEEP,
+        b"1" * 5000,
+        b"\xff",
+        b"",
+    ],
+)
 def test_json_that_cannot_be_written_again_is_none(data: bytes) -> None:
     with pytest.raises(ValueError):
         read_json(data)
@@ -153,9 +163,19 @@ def ended(kind: type[WorkerProcess], said: bytes) -> WorkerProcess:
 
 
 @pytest.mark.parametrize(
-    "said", [b"{", b"[]", b"{}", DEEP, b'{"ok": true}', b'{"event": "follower"}', b'{"event": "failed", "error": 1}',
-             b'{"ok": true, "verb": "yield", "result": []}', b'{"ok": true, "verb": "set_synchronous", "result": 7}'],
-)  # fmt: skip
+    "said",
+    [
+        b"{",
+        b"[]",
+        b"{}",
+        DEEP,
+        b'{"ok": true}',
+        b'{"event": "follower"}',
+        b'{"event": "failed", "error": 1}',
+        b'{"ok": true, "verb": "yield", "result": []}',
+        b'{"ok": true, "verb": "set_synchronous", "result": 7}',
+    ],
+)
 @pytest.mark.parametrize("kind", [ReplicatorProcess, ServicesProcess])
 def test_a_process_that_makes_no_sense_is_given_up_and_the_heartbeat_goes_on(
     kind: type[WorkerProcess], said: bytes

@@ -73,10 +73,16 @@ def test_two_of_a_name_and_two_default_routes_are_refused() -> None:
 @pytest.mark.parametrize(
     "changes",
     [
-        {"password": "top\nsecret"}, {"password": "top\0secret"}, {"password": ["topsecret"]}, {"mtu": "topsecret"},
-        {"user": "a\nb"}, {"password": "topsecret" * 30}, {"enabled": "topsecret"}, {"more": "topsecret"},
+        {"password": "top\nsecret"},
+        {"password": "top\0secret"},
+        {"password": ["topsecret"]},
+        {"mtu": "topsecret"},
+        {"user": "a\nb"},
+        {"password": "topsecret" * 30},
+        {"enabled": "topsecret"},
+        {"more": "topsecret"},
     ],
-)  # fmt: skip
+)
 def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[str, Any]) -> None:
     data = to_dict(FULL)
     data["pppoe"][0] |= changes

@@ -120,11 +120,20 @@ def test_what_the_other_gateway_tells_is_kept(side: PPPoEManager, around: Surrou
 @pytest.mark.parametrize(
     "told",
     [
-        None, {}, "x", [SESSION] * 17, [1], [{}], [{**SESSION, "session": 0}], [{**SESSION, "session": True}],
-        [{**SESSION, "mac": "02:00:00:00:00:0A\n"}], [{**SESSION, "concentrator_mac": ["x"]}], [{**SESSION, "more": 1}],
+        None,
+        {},
+        "x",
+        [SESSION] * 17,
+        [1],
+        [{}],
+        [{**SESSION, "session": 0}],
+        [{**SESSION, "session": True}],
+        [{**SESSION, "mac": "02:00:00:00:00:0A\n"}],
+        [{**SESSION, "concentrator_mac": ["x"]}],
+        [{**SESSION, "more": 1}],
         [{**SESSION, "name": "x" * 33}],
     ],
-)  # fmt: skip
+)
 def test_what_is_no_session_is_refused(side: PPPoEManager, around: Surroundings, told: Any) -> None:
     with pytest.raises(RequestRefused):
         around.handlers["pppoe_sessions"]("b", {"sessions": told})

@@ -44,10 +44,15 @@ def make(tmp_path: Path, padts: list[tuple[Any, ...]]) -> Iterator[Make]:
         program.chmod(0o755)
         one = PPPoE(Transition())
         made.append(one)
-        one.configure({
-            "connections": list(rows or (ROW,)), "program": str(program), "directory": str(tmp_path / "pppoe"),
-            "bound_s": 0.0, **setup,
-        })  # fmt: skip
+        one.configure(
+            {
+                "connections": list(rows or (ROW,)),
+                "program": str(program),
+                "directory": str(tmp_path / "pppoe"),
+                "bound_s": 0.0,
+                **setup,
+            }
+        )
         return one
 
     yield make

@@ -26,10 +26,27 @@ GOOD = Connection("fibre", "wan0", "hotel", "geheim")
 #: ... on a port that each machine has.
 ON_LO = Connection("fibre", "lo", "hotel", "geheim")
 HOSTILE = (
-    'x"', "x\\", '\\"', "' y", '"\nplugin evil.so\n"', "a b", "# y", "a#b", "\\n", "\\\\", "x\r", "x\0", "\u2028plugin",
-    "-detach", "file /etc/shadow", "äöü€", "x" * 300, "\x1b[31m", "",
-)  # fmt: skip
-TEXT = st.text(max_size=40) | st.sampled_from(HOSTILE) | st.text('"\\\' \t#nr0ab', max_size=20)
+    'x"',
+    "x\\",
+    '\\"',
+    "' y",
+    '"\nplugin evil.so\n"',
+    "a b",
+    "# y",
+    "a#b",
+    "\\n",
+    "\\\\",
+    "x\r",
+    "x\0",
+    "\u2028plugin",
+    "-detach",
+    "file /etc/shadow",
+    "äöü€",
+    "x" * 300,
+    "\x1b[31m",
+    "",
+)
+TEXT = st.text(max_size=40) | st.sampled_from(HOSTILE) | st.text("\"\\' \t#nr0ab", max_size=20)
 
 
 def row(**changes: object) -> dict[str, object]:
@@ -61,9 +78,11 @@ def test_pppd_itself_reads_the_same_word(text: str) -> None:
     """
     assert PPPD
     reading = subprocess.run(
-        [PPPD, "file", "/dev/stdin"], input=f"user {pppd.quoted(text)}\n{pppd.quoted('zz' + text)}\n",
-        capture_output=True, text=True,
-    )  # fmt: skip
+        [PPPD, "file", "/dev/stdin"],
+        input=f"user {pppd.quoted(text)}\n{pppd.quoted('zz' + text)}\n",
+        capture_output=True,
+        text=True,
+    )
     told = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
     assert told and told[1] == "zz" + text
 
@@ -81,8 +100,9 @@ def test_without_privilege_pppd_is_asked_for_nothing_that_only_root_may_say() ->
         os.fchmod(file.fileno(), 0o644)
         reading = subprocess.run(
             ["setpriv", "--reuid=65534", f"--regid={dip}", "--clear-groups", PPPD, "file", file.name],
-            capture_output=True, text=True,
-        )  # fmt: skip
+            capture_output=True,
+            text=True,
+        )
     assert "unrecognized option 'zzend'" in reading.stdout + reading.stderr
 
 
@@ -110,9 +130,15 @@ def test_a_text_with_a_line_end_is_never_quoted() -> None:
 
 LOG = {
     "up": (
-        "Plugin pppoe.so loaded.", "PPP session is 17", "Connected to 02:AA:BB:CC:DD:EE via interface wan0",
-        "Using interface ppp0", "Connect: ppp0 <--> wan0", "PAP authentication succeeded", "peer from calling number",
-        "local  IP address 10.60.0.10", "remote IP address 10.60.0.1",
+        "Plugin pppoe.so loaded.",
+        "PPP session is 17",
+        "Connected to 02:AA:BB:CC:DD:EE via interface wan0",
+        "Using interface ppp0",
+        "Connect: ppp0 <--> wan0",
+        "PAP authentication succeeded",
+        "peer from calling number",
+        "local  IP address 10.60.0.10",
+        "remote IP address 10.60.0.1",
     ),
     "refused": ("PPP session is 3", "CHAP authentication failed: E=691", "Connection terminated."),
     "dead": ("No response to 3 echo-requests", "Serial link appears to be disconnected.", "Modem hangup"),
@@ -122,9 +148,11 @@ LOG = {
         "Linux kernel does not support PPPoE -- are you running 2.4.x?",
     ),
     "hostile": (
-        "PADS: Generic-Error: \x1b[31m<b>no\x07 more than 1", "local  IP address 1;reboot", "Using interface ppp0;x",
+        "PADS: Generic-Error: \x1b[31m<b>no\x07 more than 1",
+        "local  IP address 1;reboot",
+        "Using interface ppp0;x",
     ),
-}  # fmt: skip
+}
 
 
 def told(name: str) -> PppdLog:

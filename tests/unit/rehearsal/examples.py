@@ -11,14 +11,33 @@ from flask_hsmx_cluster.values import Json
 
 def sheet(number: int = 1, **changes: Any) -> Sheet:
     """Return the sheet of a rehearsal that has passed."""
-    moves = tuple(Failover(to, 9.0, (Outage("10.0.0.100", "lan0", "ping", ms, 4.2),))
-                  for to, ms in (("gateway-b", 18.4), ("gateway-a", 15.1)))  # fmt: skip
-    return replace(Sheet(
-        f"{number:08x}", number, "2026-05-26T02:00:07.000+00:00", "a" * 32, "gateway-a", "gateway-b", "anna",
-        weekly=False, fail_back=True, shared=True, revision=12, result="passed", step="failback", moves=moves,
-        services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "good"),),
-        data=Comparison(True, 12, 48211), active="gateway-a", ended_at="2026-05-26T02:00:16.000+00:00",
-    ), **changes)  # fmt: skip
+    moves = tuple(
+        Failover(to, 9.0, (Outage("10.0.0.100", "lan0", "ping", ms, 4.2),))
+        for to, ms in (("gateway-b", 18.4), ("gateway-a", 15.1))
+    )
+    return replace(
+        Sheet(
+            f"{number:08x}",
+            number,
+            "2026-05-26T02:00:07.000+00:00",
+            "a" * 32,
+            "gateway-a",
+            "gateway-b",
+            "anna",
+            weekly=False,
+            fail_back=True,
+            shared=True,
+            revision=12,
+            result="passed",
+            step="failback",
+            moves=moves,
+            services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "good"),),
+            data=Comparison(True, 12, 48211),
+            active="gateway-a",
+            ended_at="2026-05-26T02:00:16.000+00:00",
+        ),
+        **changes,
+    )
 
 
 class RehearsalVerbs:
@@ -28,8 +47,14 @@ class RehearsalVerbs:
 
     def verb_rehearsal(self) -> Json:
         plan = {"first": "gateway-a", "second": "gateway-b", "preferred": "", "fail_back": True, "shared": True}
-        return {"obstacles": [], "plan": plan, "running": None, "alarm": None, "window": self.window,
-                "sheets": [sheet().as_dict()]}  # fmt: skip
+        return {
+            "obstacles": [],
+            "plan": plan,
+            "running": None,
+            "alarm": None,
+            "window": self.window,
+            "sheets": [sheet().as_dict()],
+        }
 
     def verb_rehearsal_sheet(self, **_arguments: Any) -> Json:
         return sheet().as_dict()

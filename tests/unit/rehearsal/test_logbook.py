@@ -44,8 +44,9 @@ def test_it_survives_a_restart_with_the_keys_of_its_sentences_but_not_a_new_clus
     assert Logbook(tmp_path / "book", lambda: "another").book == Book("another")
 
 
-@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"cluster_id": "c", "sheets": [{}]}', b"[" * 100_000],
-                         ids=range(5))  # fmt: skip
+@pytest.mark.parametrize(
+    "content", [b"", b"\xff", b"[]", b'{"cluster_id": "c", "sheets": [{}]}', b"[" * 100_000], ids=range(5)
+)
 def test_a_damaged_file_counts_as_empty(tmp_path, content):
     (tmp_path / "book").write_bytes(content)
     assert Logbook(tmp_path / "book", lambda: "c").book == Book("c")

@@ -42,13 +42,16 @@ def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage)
 
 
 @pytest.mark.parametrize("name", ["B", pytest.param("A", marks=pytest.mark.thorough)])
-@pytest.mark.parametrize(("status", "words"), [
-    ({"readiness": {"ready": False, "reasons": ["B is ill."]}}, "would not work now. B is ill."),
-    ({"renewal": {"kind": "firmware"}}, "an upgrade is under way"),
-    ({"node": {"role": "passive", "name": "", "maintenance_left_s": 60}}, "in maintenance"),
-    ({"cluster": {"unconfirmed": {"revision": 3}}}, "not confirmed"),
-    ({"cluster": {"pending": True}}, "different settings"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("status", "words"),
+    [
+        ({"readiness": {"ready": False, "reasons": ["B is ill."]}}, "would not work now. B is ill."),
+        ({"renewal": {"kind": "firmware"}}, "an upgrade is under way"),
+        ({"node": {"role": "passive", "name": "", "maintenance_left_s": 60}}, "in maintenance"),
+        ({"cluster": {"unconfirmed": {"revision": 3}}}, "not confirmed"),
+        ({"cluster": {"pending": True}}, "different settings"),
+    ],
+)
 def test_an_obstacle_on_either_gateway_refuses_it(stage, name, status, words):
     stage.change_status(name, **status)
     with pytest.raises(ChecksFailed, match=words):
@@ -88,26 +91,39 @@ def test_a_gateway_that_leaves_guests_unanswered_loses_the_role_and_raises_an_al
     assert stage.alarms("A") == stage.alarms("B") == []
 
 
-@pytest.mark.parametrize(("stage_name", "state", "result"), [
-    ("after_active", "runs", "good"), ("after_active", "failed", "bad"), ("after_active", "changes", "pending"),
-    ("after_passive", "runs", "pending"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("stage_name", "state", "result"),
+    [
+        ("after_active", "runs", "good"),
+        ("after_active", "failed", "bad"),
+        ("after_active", "changes", "pending"),
+        ("after_passive", "runs", "pending"),
+    ],
+)
 def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state, result):
-    stage.change_status("B", services={"stage": stage_name, "services": [
-        {"name": "kea", "state": state, "problem": "No pool."}]})  # fmt: skip
+    stage.change_status(
+        "B", services={"stage": stage_name, "services": [{"name": "kea", "state": state, "problem": "No pool."}]}
+    )
     sheet = stage.rehearse(fail_back=False)
     assert [(row["gateway"], row["name"], row["state"]) for row in sheet["services"]] == [("B", "kea", result)]
     expected = ("", "B") if result == "good" else ("kea did not work on B. No pool.", "A")
     assert (sheet["cause"], stage.active()) == expected
 
 
-@pytest.mark.parametrize(("table", "equal"), [
-    ({}, True), ({"equal": False, "unsettled": 2}, True), ({"equal": False, "differing": [["7"]]}, False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("table", "equal"),
+    [
+        ({}, True),
+        ({"equal": False, "unsettled": 2}, True),
+        ({"equal": False, "differing": [["7"]]}, False),
+    ],
+)
 def test_the_data_has_to_be_equal(stage, table, equal):
     table = {"table": "voucher", "rows": 9, "equal": True, "differing": [], "unsettled": 0, "incomplete": False} | table
-    states = {"data_verify": {"under_way": True, "result": None},
-              "data_look": {"verify": {"under_way": False, "result": {"tables": [table]}}}}  # fmt: skip
+    states = {
+        "data_verify": {"under_way": True, "result": None},
+        "data_look": {"verify": {"under_way": False, "result": {"tables": [table]}}},
+    }
     stage.service("A")._rehearsals._data = SimpleNamespace(shared=True, ask_passive=states.get)
     sheet = stage.rehearse()
     assert (sheet["data"]["equal"], sheet["data"]["rows"]) == (equal, 9)
@@ -181,10 +197,15 @@ def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, mon
     assert stage.alarms("B") == ["Rehearsal 1 failed. A stopped answering during the rehearsal."]
 
 
-@pytest.mark.parametrize("message", [
-    {}, {"book": [], "has": {}, "wall_s": 0}, {"book": {"cluster_id": "c", "used": ["soon"]}, "has": {}, "wall_s": 0},
-    {"book": {"cluster_id": "c", "sheets": [example().as_dict()] * (MAX_SHEETS + 1)}, "has": {}, "wall_s": 0},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "message",
+    [
+        {},
+        {"book": [], "has": {}, "wall_s": 0},
+        {"book": {"cluster_id": "c", "used": ["soon"]}, "has": {}, "wall_s": 0},
+        {"book": {"cluster_id": "c", "sheets": [example().as_dict()] * (MAX_SHEETS + 1)}, "has": {}, "wall_s": 0},
+    ],
+)
 def test_a_malformed_logbook_is_refused(world, message):
     with pytest.raises(PeerUnavailable, match="cannot be read"):
         world.a.service._rpc.ask("rehearsals", **message)

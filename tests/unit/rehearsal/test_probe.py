@@ -12,19 +12,27 @@ from flask_hsmx_cluster.settings.model import from_dict
 
 from ..gateways import settings_of_one
 
-SETTINGS = from_dict(settings_of_one(virtual_ips=[
-    {"address": "10.0.0.100/24", "port": "lan0"}, {"address": "fd00::100/64", "port": "lan0"},
-]))  # fmt: skip
+SETTINGS = from_dict(
+    settings_of_one(
+        virtual_ips=[
+            {"address": "10.0.0.100/24", "port": "lan0"},
+            {"address": "fd00::100/64", "port": "lan0"},
+        ]
+    )
+)
 PEER = {"lan0": "02:00:00:00:00:02"}
 
 
-@pytest.mark.parametrize(("own", "peer", "unpinged", "methods"), [
-    (["10.0.0.1/24", "fd00::1/64"], PEER, [], ["ping", "ping"]),
-    (["10.0.0.1/24", "fd00::1/64"], PEER, ["10.0.0.100", "fd00::100"], ["neighbour", "neighbour"]),
-    (["10.0.0.100/24", "192.0.2.1/24", "fe80::1/64"], PEER, [], ["neighbour", "ping"]),
-    (["fd00::100/64"], PEER, [], ["neighbour", None]),
-    (["10.0.0.1/24", "fd00::1/64"], {}, [], [None, None]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("own", "peer", "unpinged", "methods"),
+    [
+        (["10.0.0.1/24", "fd00::1/64"], PEER, [], ["ping", "ping"]),
+        (["10.0.0.1/24", "fd00::1/64"], PEER, ["10.0.0.100", "fd00::100"], ["neighbour", "neighbour"]),
+        (["10.0.0.100/24", "192.0.2.1/24", "fe80::1/64"], PEER, [], ["neighbour", "ping"]),
+        (["fd00::100/64"], PEER, [], ["neighbour", None]),
+        (["10.0.0.1/24", "fd00::1/64"], {}, [], [None, None]),
+    ],
+)
 def test_a_ping_needs_an_own_address_and_arp_does_not(own, peer, unpinged, methods):
     addresses = tuple(HeldAddress(ip_interface(address), None) for address in own)
     port = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, addresses)

@@ -15,12 +15,15 @@ def opening(now, day="tuesday", time="04:00", zone="Europe/Brussels", used=()):
     return window.opening(datetime.fromisoformat(f"{now}+00:00"), used).isoformat()[:16]
 
 
-@pytest.mark.parametrize(("now", "opens"), [
-    ("2026-05-25T12:00", "2026-05-26T02:00"),
-    ("2026-05-26T02:59", "2026-05-26T02:00"),
-    ("2026-05-26T03:00", "2026-06-02T02:00"),
-    ("2026-12-21T12:00", "2026-12-22T03:00"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("now", "opens"),
+    [
+        ("2026-05-25T12:00", "2026-05-26T02:00"),
+        ("2026-05-26T02:59", "2026-05-26T02:00"),
+        ("2026-05-26T03:00", "2026-06-02T02:00"),
+        ("2026-12-21T12:00", "2026-12-22T03:00"),
+    ],
+)
 def test_it_is_open_for_an_hour_of_local_time(now, opens):
     assert opening(now) == opens
 

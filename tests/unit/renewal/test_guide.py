@@ -25,9 +25,18 @@ def certificate(number: int, start: int = NOW - DAY_S, end: int = NOW + 400 * DA
 
 def facts(node: str, **changes: Any) -> GatewayFacts:
     whole: dict[str, Any] = {
-        "node_id": node, "name": NAMES[node], "boot": "1", "https": True, "certificate": certificate(1), "problem": "",
-        "firmware": "5.2", "version": "0.1", "protocol": 4, "protocol_least": 1, **changes,
-    }  # fmt: skip
+        "node_id": node,
+        "name": NAMES[node],
+        "boot": "1",
+        "https": True,
+        "certificate": certificate(1),
+        "problem": "",
+        "firmware": "5.2",
+        "version": "0.1",
+        "protocol": 4,
+        "protocol_least": 1,
+        **changes,
+    }
     return GatewayFacts(**whole)
 
 
@@ -36,17 +45,25 @@ def guide(kind: Kind = "certificate") -> Guide:
 
 
 _certificates = st.none() | st.builds(
-    certificate, st.integers(1, 3), st.sampled_from([NOW - DAY_S, NOW + 60]),
+    certificate,
+    st.integers(1, 3),
+    st.sampled_from([NOW - DAY_S, NOW + 60]),
     st.sampled_from([NOW - 5, NOW + 5, NOW + 400 * DAY_S]),
-)  # fmt: skip
+)
 
 
 def _any_facts(node: str) -> st.SearchStrategy[GatewayFacts]:
     return st.builds(
-        lambda **changes: facts(node, **changes), boot=st.sampled_from("12"), certificate=_certificates,
-        https=st.booleans(), problem=st.sampled_from(["", "refused"]), firmware=st.sampled_from(["5.2", "5.3"]),
-        version=st.sampled_from(["0.1", "0.2"]), protocol=st.integers(3, 6), protocol_least=st.integers(1, 5),
-    )  # fmt: skip
+        lambda **changes: facts(node, **changes),
+        boot=st.sampled_from("12"),
+        certificate=_certificates,
+        https=st.booleans(),
+        problem=st.sampled_from(["", "refused"]),
+        firmware=st.sampled_from(["5.2", "5.3"]),
+        version=st.sampled_from(["0.1", "0.2"]),
+        protocol=st.integers(3, 6),
+        protocol_least=st.integers(1, 5),
+    )
 
 
 _pairs = st.fixed_dictionaries({}, optional={A: _any_facts(A), B: _any_facts(B)})
@@ -89,8 +106,10 @@ def test_an_upgrade_is_forbidden_only_where_no_protocol_is_common(one: GatewayFa
 
 def _renew(one: GatewayFacts, kind: Kind) -> GatewayFacts:
     fresh: dict[Kind, dict[str, Any]] = {
-        "certificate": {"certificate": certificate(7)}, "firmware": {"firmware": "5.3"}, "extension": {"version": "0.2"}
-    }  # fmt: skip
+        "certificate": {"certificate": certificate(7)},
+        "firmware": {"firmware": "5.3"},
+        "extension": {"version": "0.2"},
+    }
     return replace(one, boot="2", **fresh[kind])
 
 
@@ -109,8 +128,9 @@ def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens
             if step is None:
                 continue
             if step.key == "failover":
-                assert not any(found.blocking for found in
-                               checks(kind, pair[step.node_id], pair[active], guide().before, NOW))  # fmt: skip
+                assert not any(
+                    found.blocking for found in checks(kind, pair[step.node_id], pair[active], guide().before, NOW)
+                )
                 active = step.node_id
             else:
                 pair[step.node_id] = _renew(pair[step.node_id], kind)
@@ -120,8 +140,14 @@ def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens
 def test_the_order_is_the_manuals() -> None:
     found = progress(guide(), {A: facts(A), B: facts(B)}, A, NOW)
     assert [(step.key, step.node_id) for step in found.steps] == [
-        ("install", B), ("reboot", B), ("seen", B), ("failover", B), ("install", A), ("reboot", A), ("seen", A),
-    ]  # fmt: skip
+        ("install", B),
+        ("reboot", B),
+        ("seen", B),
+        ("failover", B),
+        ("install", A),
+        ("reboot", A),
+        ("seen", A),
+    ]
 
 
 def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
@@ -132,10 +158,12 @@ def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
 @pytest.mark.parametrize(
     ("changes", "note"),
     [
-        ({}, "same"), ({"certificate": None}, "unseen"), ({"certificate": certificate(7, end=NOW - 1)}, "expired"),
+        ({}, "same"),
+        ({"certificate": None}, "unseen"),
+        ({"certificate": certificate(7, end=NOW - 1)}, "expired"),
         ({"certificate": certificate(7, start=NOW + 1)}, "not_yet"),
     ],
-)  # fmt: skip
+)
 def test_what_stands_in_the_way_is_named(changes: dict[str, Any], note: str) -> None:
     pair = {A: facts(A), B: facts(B, boot="2", **changes)}
     assert {step.note for step in progress(guide(), pair, A, NOW).steps} == {"", note}
@@ -149,9 +177,14 @@ def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
 
 @pytest.mark.parametrize(
     ("left_s", "severity"),
-    [(WARNING_DAYS * DAY_S, None), (WARNING_DAYS * DAY_S - 1, "warning"), (CRITICAL_DAYS * DAY_S, "warning"),
-     (CRITICAL_DAYS * DAY_S - 1, "critical"), (-1, "critical")],
-)  # fmt: skip
+    [
+        (WARNING_DAYS * DAY_S, None),
+        (WARNING_DAYS * DAY_S - 1, "warning"),
+        (CRITICAL_DAYS * DAY_S, "warning"),
+        (CRITICAL_DAYS * DAY_S - 1, "critical"),
+        (-1, "critical"),
+    ],
+)
 def test_how_bad_it_is_that_a_certificate_ends(left_s: int, severity: str | None) -> None:
     assert certificate(1, end=NOW + left_s).severity(NOW) == severity
     assert certificate(1, start=NOW + 1).severity(NOW) == "critical"

@@ -82,8 +82,9 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
     shows(world.a, certificate(8), boot="second")
     told = a.renewal_look()
     assert told["finished"] and {one["certificate"]["fingerprint"] for one in told["gateways"]} == {
-        f"{7:064x}", f"{8:064x}"
-    }  # fmt: skip
+        f"{7:064x}",
+        f"{8:064x}",
+    }
     a.renewal_end()
     assert guide_of(world.a) is guide_of(world.b) is None
     for gateway in (world.a, world.b):
@@ -177,9 +178,7 @@ def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     a = world.a.service
     a.renewal_begin("firmware")
     shows(world.b, None, boot="second")  # certificates are another matter
@@ -206,11 +205,14 @@ def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
     shows(world.b, certificate(2, days=2.5))
     run_job(world.a)
     run_job(world.b)
-    assert keys(world.a) == {"certificate": ("warning", "The certificate of A expires in 20 days."),
-                             "peer_certificate": ("critical", "The certificate of B expires in 2 days.")}  # fmt: skip
+    assert keys(world.a) == {
+        "certificate": ("warning", "The certificate of A expires in 20 days."),
+        "peer_certificate": ("critical", "The certificate of B expires in 2 days."),
+    }
     assert {key: severity for key, (severity, _) in keys(world.b).items()} == {
-        "certificate": "critical", "peer_certificate": "warning"
-    }  # fmt: skip
+        "certificate": "critical",
+        "peer_certificate": "warning",
+    }
     shows(world.b, certificate(2, days=-3))
     run_job(world.b)
     assert keys(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."

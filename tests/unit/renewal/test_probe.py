@@ -30,9 +30,14 @@ def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, byt
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "the common name")])
     builder = (
-        x509.CertificateBuilder().subject_name(subject).issuer_name(subject).public_key(key.public_key())
-        .serial_number(7).not_valid_before(START).not_valid_after(START + datetime.timedelta(days))
-    )  # fmt: skip
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(subject)
+        .public_key(key.public_key())
+        .serial_number(7)
+        .not_valid_before(START)
+        .not_valid_after(START + datetime.timedelta(days))
+    )
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     found = builder.sign(key, hashes.SHA256())
@@ -46,6 +51,7 @@ def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, byt
 def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iterator[int]:
     """Answer on a port of this machine: with TLS, or with some bytes."""
     with socket.create_server(("127.0.0.1", 0)) as server:
+
         def serve() -> None:
             while True:
                 try:

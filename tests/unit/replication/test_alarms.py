@@ -19,13 +19,21 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 MISSING = {
-    "key": "schema_column_missing", "text": "The table voucher has no column colour on gw-b; gw-a has.",
-    "remedy": "Run the firmware's migration on gw-b.", "field": "", "blocking": True,
-}  # fmt: skip
+    "key": "schema_column_missing",
+    "text": "The table voucher has no column colour on gw-b; gw-a has.",
+    "remedy": "Run the firmware's migration on gw-b.",
+    "field": "",
+    "blocking": True,
+}
 TOLD: dict[str, Any] = {
-    "port": 5432, "database": "hsmx", "version": 150012, "system": "7", "certificate": "",
-    "scope": SCOPE.digests(), "alarms": [],
-}  # fmt: skip
+    "port": 5432,
+    "database": "hsmx",
+    "version": 150012,
+    "system": "7",
+    "certificate": "",
+    "scope": SCOPE.digests(),
+    "alarms": [],
+}
 
 
 def stream(errors: int = 0, pid: int | None = 7, enabled: bool = True) -> dict[str, Any]:
@@ -38,8 +46,11 @@ def stream(errors: int = 0, pid: int | None = 7, enabled: bool = True) -> dict[s
 def test_errors_that_rise_again_and_again_are_a_stopped_worker() -> None:
     watch = ApplyWatch()
     assert [watch.look([stream(errors)], at, True) for at, errors in enumerate((3, 5, 9, 12))] == [
-        False, False, True, True,
-    ], "at the second rise"  # fmt: skip
+        False,
+        False,
+        True,
+        True,
+    ], "at the second rise"
     for at in range(4, 4 + int(CALM_S) + 1):
         watch.look([stream(12)], at, True)
     assert not watch.stopped
@@ -123,19 +134,28 @@ class Gateway:
         for module in (manager, alarms):
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now)
         peer = SimpleNamespace(node_id="b" * 32, name="gw-a")
-        heads = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(peer_of=lambda _: peer, links=())),
-                                there=None)  # fmt: skip
+        heads = SimpleNamespace(
+            applied=SimpleNamespace(settings=SimpleNamespace(peer_of=lambda _: peer, links=())), there=None
+        )
         cluster: Any = SimpleNamespace(
-            node_id="a" * 32, role=lambda: self.role, heads=lambda: heads, require_heads=lambda: heads,
+            node_id="a" * 32,
+            role=lambda: self.role,
+            heads=lambda: heads,
+            require_heads=lambda: heads,
             heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}}),
             config=SimpleNamespace(
-                state_dir=str(directory), scope=SCOPE.to_json(), node_name="gw-b", synchronous=True,
-                firmware_version=self.firmware["own"]),
+                state_dir=str(directory),
+                scope=SCOPE.to_json(),
+                node_name="gw-b",
+                synchronous=True,
+                firmware_version=self.firmware["own"],
+            ),
             store=SimpleNamespace(
                 record=lambda kind, severity, text: self.recorded.append((kind, severity)),
-                peer=lambda: SimpleNamespace(firmware=self.firmware["peer"])),
+                peer=lambda: SimpleNamespace(firmware=self.firmware["peer"]),
+            ),
             signing_key=lambda: SimpleNamespace(secret=b"s" * 32),
-        )  # fmt: skip
+        )
         self.handlers: dict[str, Any] = {}
         rpc: Any = SimpleNamespace(
             handle=lambda verb, handler: self.handlers.update({verb: handler}),
@@ -257,8 +277,11 @@ def test_a_check_that_failed_is_the_jobs_result(gateway: Gateway) -> None:
 
 @pytest.mark.parametrize(
     ("own", "peer", "says"),
-    [("5.9", "5.10", "Upgrade gw-b:"), ("5.10", "5.9", "Upgrade gw-a:"),
-     ("5.9", "5.9", "Both gateways run firmware 5.9.")],
+    [
+        ("5.9", "5.10", "Upgrade gw-b:"),
+        ("5.10", "5.9", "Upgrade gw-a:"),
+        ("5.9", "5.9", "Both gateways run firmware 5.9."),
+    ],
 )
 def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, peer: str, says: str
@@ -349,11 +372,14 @@ def test_a_server_that_was_replaced_is_taken_over_into_the_set_up(gateway: Gatew
 _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.none() | st.text())
 
 
-@given(st.dictionaries(
-    st.sampled_from(list(TOLD)),
-    _JUNK | st.dictionaries(st.text(), st.text() | st.none()) | st.lists(st.dictionaries(
-        st.sampled_from(["key", "severity", "text", "remedy"]), _JUNK, min_size=4)),
-))
+@given(
+    st.dictionaries(
+        st.sampled_from(list(TOLD)),
+        _JUNK
+        | st.dictionaries(st.text(), st.text() | st.none())
+        | st.lists(st.dictionaries(st.sampled_from(["key", "severity", "text", "remedy"]), _JUNK, min_size=4)),
+    )
+)
 def test_hostile_facts_are_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
         facts = peer_replies.facts({**TOLD, **changes})

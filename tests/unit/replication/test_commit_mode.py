@@ -68,7 +68,10 @@ class Model:
 
 
 @given(
-    clients=st.integers(1, 16), each_s=st.floats(0.0002, 0.01), share=st.floats(0.02, 1), behind_s=st.floats(0, 20),
+    clients=st.integers(1, 16),
+    each_s=st.floats(0.0002, 0.01),
+    share=st.floats(0.02, 1),
+    behind_s=st.floats(0, 20),
     told_every=st.integers(1, 10),
 )
 def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_time(

@@ -20,13 +20,16 @@ def test_a_server_that_is_not_running(tmp_path: Path) -> None:
     assert {"PostgreSQL cannot be reached", caught.value.remedy} <= set(keys_in(caught.value.as_dict()))
 
 
-@pytest.mark.parametrize(("error", "text"), [
-    (psycopg.OperationalError(FAILED + "No route to host"), ": the network is unreachable (192.0.2.2)."),
-    (psycopg.errors.ConnectionTimeout("connection timeout expired"), ": the server did not answer in time."),
-    (psycopg.OperationalError("the connection is lost"), ": the connection was closed unexpectedly."),
-    (psycopg.OperationalError(FAILED + "FATAL:  too many clients"), ". PostgreSQL reports: too many clients."),
-    (psycopg.errors.DiskFull("could not extend file"), ". PostgreSQL reports: could not extend file."),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [
+        (psycopg.OperationalError(FAILED + "No route to host"), ": the network is unreachable (192.0.2.2)."),
+        (psycopg.errors.ConnectionTimeout("connection timeout expired"), ": the server did not answer in time."),
+        (psycopg.OperationalError("the connection is lost"), ": the connection was closed unexpectedly."),
+        (psycopg.OperationalError(FAILED + "FATAL:  too many clients"), ". PostgreSQL reports: too many clients."),
+        (psycopg.errors.DiskFull("could not extend file"), ". PostgreSQL reports: could not extend file."),
+    ],
+)
 def test_the_cause_is_named(error: psycopg.Error, text: str) -> None:
     with pytest.raises(DatabaseFailure) as caught, failures(Sentence("It failed")):
         raise error

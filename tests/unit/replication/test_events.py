@@ -10,8 +10,13 @@ from flask_hsmx_cluster.replication.events import DataEvent, events_between
 
 IDLE = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
 QUIET = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
-REJOINED = {"ways": {"hsmx_cluster": "replace"}, "reasons": ["the slot was lost"], "kept": 3, "replaced": 1200,
-            "seconds": 2.44}  # fmt: skip
+REJOINED = {
+    "ways": {"hsmx_cluster": "replace"},
+    "reasons": ["the slot was lost"],
+    "kept": 3,
+    "replaced": 1200,
+    "seconds": 2.44,
+}
 
 
 def look(following: Any = None, quarantined: int = 0, verify: Any = None, kept_last: int = 0) -> dict[str, Any]:
@@ -52,8 +57,10 @@ def test_a_rejoin_is_told_with_its_figures() -> None:
     (one,) = between(look({"step": "rejoins", "under_way": True}), look({"rejoined": REJOINED}))
     assert one.kind == "rejoined" and one.text == "This gateway replicates from gw-b again after a resync of 2.4 s"
     assert one.evidence == (
-        "Rows moved to quarantine: 3", "Rows fetched from the other gateway: 1,200", "the slot was lost"
-    )  # fmt: skip
+        "Rows moved to quarantine: 3",
+        "Rows fetched from the other gateway: 1,200",
+        "the slot was lost",
+    )
 
 
 def test_what_goes_to_quarantine_is_counted_what_leaves_it_is_not() -> None:
@@ -67,12 +74,20 @@ def test_what_goes_to_quarantine_is_counted_what_leaves_it_is_not() -> None:
     ("outcome", "kind", "severity"),
     [
         ({"result": {"equal": True, "seconds": 1.0, "tables": [{"rows": 7}]}}, "verified", "info"),
-        ({"result": {"equal": False, "seconds": 1.0, "tables": [
-            {"table": "public.voucher", "rows": 7, "equal": False, "differing": [["8841"]]}]}},
-         "verify_differs", "critical"),
+        (
+            {
+                "result": {
+                    "equal": False,
+                    "seconds": 1.0,
+                    "tables": [{"table": "public.voucher", "rows": 7, "equal": False, "differing": [["8841"]]}],
+                }
+            },
+            "verify_differs",
+            "critical",
+        ),
         ({"error": "The database has gone."}, "verify_failed", "warning"),
     ],
-)  # fmt: skip
+)
 def test_a_comparison_ends_in_one_of_three_ways(outcome: Any, kind: str, severity: str) -> None:
     under_way = look(verify={"under_way": True, "began_at": "2030-01-01T00:00:00+00:00"})
     ended = look(verify={"ended_at": "2030-01-01T00:00:09+00:00", **outcome})

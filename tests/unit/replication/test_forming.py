@@ -61,10 +61,14 @@ class Database:
         looks = self.layout.digest() if self.layout else ""
         tables = {name: [declared, looks] for name, declared in scope.digests().items()}
         return {
-            "port": 5432, "version": self.version, "system": self.system, "tables": tables,
-            "shared_bytes": self.shared_bytes, "free_bytes": self.free_bytes,
+            "port": 5432,
+            "version": self.version,
+            "system": self.system,
+            "tables": tables,
+            "shared_bytes": self.shared_bytes,
+            "free_bytes": self.free_bytes,
             "findings": [one.as_dict() for one in self.findings],
-        }  # fmt: skip
+        }
 
 
 @pytest.fixture
@@ -165,9 +169,7 @@ def test_what_one_database_lacks_refuses_the_join(world: World, databases: dict[
     assert (found.key, found.text, found.remedy) == (key, "B: It is not as it has to be.", "On B: Fix it.")
 
 
-def test_what_the_creators_database_lacks_by_now_refuses_the_join(
-    world: World, databases: dict[str, Database]
-) -> None:
+def test_what_the_creators_database_lacks_by_now_refuses_the_join(world: World, databases: dict[str, Database]) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     databases["A"].findings = [Finding("table_identity", "log has no key.", "Add one.")]
     before = state_of(world)
@@ -180,8 +182,9 @@ def test_gateways_from_one_image_join_with_secrets_of_their_own(world: World, da
     databases["B"].system = databases["A"].system
     world.form()
     assert "renew_secrets" in databases["A"].asked and "renew_secrets" in databases["B"].asked
-    told = {preflight.identified(side(name, databases).database, world.gateways[name].store.node_id).system
-            for name in "AB"}
+    told = {
+        preflight.identified(side(name, databases).database, world.gateways[name].store.node_id).system for name in "AB"
+    }
     assert len(told) == 2 and all(one.isdecimal() for one in told), "version 0.1 refuses to join if both are the same"
 
 
@@ -199,12 +202,12 @@ def test_major_versions_that_differ_form(world: World, databases: dict[str, Data
     assert "preflight" in world.b.event_kinds(), "it is said, though it stops nothing"
 
 
-def test_the_reason_of_a_refusal_is_what_blocks_and_not_a_warning(
-    world: World, databases: dict[str, Database]
-) -> None:
+def test_the_reason_of_a_refusal_is_what_blocks_and_not_a_warning(world: World, databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
-    databases["B"].findings = [Finding("database_open", "A line needs no password.", "Demand one.", blocking=False),
-                               Finding("table_missing", "voucher does not exist.", "Migrate.")]
+    databases["B"].findings = [
+        Finding("database_open", "A line needs no password.", "Demand one.", blocking=False),
+        Finding("table_missing", "voucher does not exist.", "Migrate."),
+    ]
     code = world.a.service.create(settings_of_one())["code"]
     with pytest.raises(ChecksFailed) as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -218,10 +221,13 @@ def side(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> 
 
 
 def test_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> None:
-    other = Scope((
-        TableScope("public", "log", "shared"), TableScope("public", "room", "shared"),
-        TableScope("public", "licence", "local"),
-    ))  # fmt: skip
+    other = Scope(
+        (
+            TableScope("public", "log", "shared"),
+            TableScope("public", "room", "shared"),
+            TableScope("public", "licence", "local"),
+        )
+    )
     databases["B"].scope = other.to_json()
     without_real_links(monkeypatch)
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "")
@@ -285,6 +291,7 @@ def test_database_unreachable_in_either_direction(world: World, monkeypatch: pyt
 def listening(answer: bytes) -> Iterator[int]:
     """A server that answers the first message with these bytes."""
     with socket.create_server(("127.0.0.1", 0)) as server:
+
         def serve() -> None:
             connection, _ = server.accept()
             with connection:
@@ -329,11 +336,18 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
 FACTS = Database(0).told(SCOPE)
 
 
-@given(st.dictionaries(
-    st.sampled_from(list(FACTS)), st.none() | st.integers() | st.text() | st.lists(st.none() | st.dictionaries(
-        st.sampled_from(["key", "text", "remedy", "blocking"]), st.text() | st.none())) | st.dictionaries(
-        st.text(), st.none() | st.text() | st.lists(st.text()))
-))
+@given(
+    st.dictionaries(
+        st.sampled_from(list(FACTS)),
+        st.none()
+        | st.integers()
+        | st.text()
+        | st.lists(
+            st.none() | st.dictionaries(st.sampled_from(["key", "text", "remedy", "blocking"]), st.text() | st.none())
+        )
+        | st.dictionaries(st.text(), st.none() | st.text() | st.lists(st.text())),
+    )
+)
 def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
     try:
         facts = DatabaseFacts.from_dict({**FACTS, **changes})

@@ -18,8 +18,11 @@ from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_WARM_UP_S, R
 from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
 
 LOOK: dict[str, Any] = {
-    "writable": True, "synchronous_standby": "hsmx_cluster", "streams": [], "following": {"under_way": False},
-}  # fmt: skip
+    "writable": True,
+    "synchronous_standby": "hsmx_cluster",
+    "streams": [],
+    "following": {"under_way": False},
+}
 
 
 class Clock:
@@ -70,11 +73,14 @@ def side_of(directory: Path, link: Replicator) -> ReplicationManager:
     settings = SimpleNamespace(peer_of=lambda node_id: None, links=())
     heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
     cluster: Any = SimpleNamespace(
-        node_id="a" * 32, role=lambda: "active", heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
+        node_id="a" * 32,
+        role=lambda: "active",
+        heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
         store=SimpleNamespace(record=lambda *words: None, heads=lambda: None),
-        heads=lambda: heads, require_heads=lambda: heads,
+        heads=lambda: heads,
+        require_heads=lambda: heads,
         config=SimpleNamespace(state_dir=str(directory), scope="", node_name="gw-a", synchronous=True),
-    )  # fmt: skip
+    )
     rpc: Any = SimpleNamespace(handle=lambda *words: None)
     replicator: Any = link
     return ReplicationManager(cluster, rpc, replicator)

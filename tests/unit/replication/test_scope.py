@@ -60,13 +60,29 @@ def refused(metadata: MetaData, **options: Any) -> str:
 # ---- the rules ----
 
 
-@pytest.mark.parametrize(("table", "kind"), [
-    ("language", "local"), ("licence", "local"), ("license", "local"), ("performance", "local"),
-    ("certificate", "local"), ("ssl_certificates", "local"), ("firewall_rule", "local"), ("Firewall", "local"),
-    ("backup", "local"), ("backup_settings", "local"), ("alembic_version", "local"), ("wan_address", "local"),
-    ("virtual_ip", "shared"), ("ip_alias", "shared"), ("pppoe_connection", "shared"), ("voucher", "shared"),
-    ("portal_language_text", "shared"), ("guest", "shared"),
-])
+@pytest.mark.parametrize(
+    ("table", "kind"),
+    [
+        ("language", "local"),
+        ("licence", "local"),
+        ("license", "local"),
+        ("performance", "local"),
+        ("certificate", "local"),
+        ("ssl_certificates", "local"),
+        ("firewall_rule", "local"),
+        ("Firewall", "local"),
+        ("backup", "local"),
+        ("backup_settings", "local"),
+        ("alembic_version", "local"),
+        ("wan_address", "local"),
+        ("virtual_ip", "shared"),
+        ("ip_alias", "shared"),
+        ("pppoe_connection", "shared"),
+        ("voucher", "shared"),
+        ("portal_language_text", "shared"),
+        ("guest", "shared"),
+    ],
+)
 def test_the_manual_as_rules(table: str, kind: str) -> None:
     metadata = MetaData()
     Table(table, metadata, numbered())
@@ -90,7 +106,11 @@ def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine()
     found = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
     assert found["interface"].rows == "kind <> 'lan'" and "LAN" in found["interface"].why
     assert {name: item.kind for name, item in found.items() if name != "interface"} == {
-        "lan_address": "local", "wan_address": "shared", "voucher": "shared", "firewall_rule": "local"}
+        "lan_address": "local",
+        "wan_address": "shared",
+        "voucher": "shared",
+        "firewall_rule": "local",
+    }
 
 
 def test_a_rule_that_does_not_fit_a_table_is_refused_not_ignored() -> None:
@@ -112,8 +132,10 @@ def test_a_declaration_beats_the_rules() -> None:
     assert found == {"language": ("shared", "declared"), "voucher": ("local", "declared: each desk sells its own")}
 
 
-@pytest.mark.parametrize(("word", "kind"), [("shared", "shared"), ("bulk", "bulk"), ("local", "local"),
-                                            (Shared(bulk=True), "bulk"), (Local(), "local")])
+@pytest.mark.parametrize(
+    ("word", "kind"),
+    [("shared", "shared"), ("bulk", "bulk"), ("local", "local"), (Shared(bulk=True), "bulk"), (Local(), "local")],
+)
 def test_words_and_objects(word: object, kind: str) -> None:
     assert read_one(numbered(), cluster=word).kind == kind
     named = read(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
@@ -134,8 +156,13 @@ def test_a_table_is_declared_once() -> None:
 
 
 def test_local_columns() -> None:
-    columns = [numbered(), Column("name", String), Column("seen", Integer, info={"cluster": "local"}),
-               Column("place", String), Column("twice", Integer, Computed("id * 2"))]
+    columns = [
+        numbered(),
+        Column("name", String),
+        Column("seen", Integer, info={"cluster": "local"}),
+        Column("place", String),
+        Column("twice", Integer, Computed("id * 2")),
+    ]
     assert read_one(*columns, cluster=Shared(local=("place",))).columns == ("id", "name")
     assert read_one(numbered(), Column("name", String, info={"cluster": "shared"})).columns == ()
 
@@ -153,48 +180,93 @@ def scoped() -> Column[Any]:
     return Column("scope", String(6), primary_key=True)
 
 
-
-@pytest.mark.parametrize(("columns", "declared", "words"), [
-    ([numbered(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
-    ([numbered(), Column("scope", String), UniqueConstraint("scope", "id")], Shared(rows=ROWS, key=("scope", "id")),
-     ["key", "'scope'", "nullable"]),
-    ([numbered(), Column("scope", String, nullable=False), UniqueConstraint("scope", "id")],
-     Shared(rows=ROWS, key=("scope", "id")), ["rows", "(id)", "each gateway generates"]),
-    ([numbered(), Column("scope", String, nullable=False)], Shared(rows=ROWS, key=("scope", "id")),
-     ["key", "unique constraint"]),
-    ([numbered(), Column("a", String, nullable=False), UniqueConstraint("a", deferrable=True)], Shared(key=("a",)),
-     ["key", "unique constraint"]),
-    ([numbered(), Column("a", String, nullable=False), Index("i", "a", unique=True, postgresql_where="a > 'b'")],
-     Shared(key=("a",)), ["key", "unique constraint"]),
-    ([numbered()], Shared(rows="id > 5", bulk=True), ["rows", "bulk"]),
-    ([numbered()], Shared(rows="missing = 1"), ["rows", "'missing'"]),
-    ([numbered()], Shared(rows="id = f(1)"), ["rows", "function"]),
-    ([numbered()], Shared(rows="1 = 1"), ["rows", "no column"]),
-    ([numbered()], Shared(local=("id",)), ["local", "'id'", "in the table's key"]),
-    ([numbered()], Shared(local=("missing",)), ["local", "'missing'"]),
-    ([numbered()], Shared(key=("missing",)), ["key", "'missing'"]),
-    ([numbered()], Shared(local="id"), ["local", "tuple"]),  # type: ignore[arg-type]
-    ([numbered()], Shared(mirrored=("a", "b")), ["mirrored", "pairs"]),  # type: ignore[arg-type]
-    ([numbered()], "yes", ["'yes'"]),
-    ([numbered()], {"rows": ROWS}, ["not a valid declaration"]),
-    ([numbered(), Column("a", Integer, info={"cluster": "yes"})], "shared", ["t.a", "'yes'"]),
-    ([numbered(), Column("a", Integer, info={"cluster": "shared"})], "local", ["t.a", "local"]),
-    ([numbered(), Column("a", Integer, nullable=False)], Shared(local=("a",)), ["a:", "no default in the database"]),
-    ([numbered(), Column("a", Integer, server_default="1", unique=True)], Shared(local=("a",)), ["a:", "unique"]),
-    ([numbered(), Column("a", Integer), Column("b", String(9))], Shared(mirrored=(("a", "b"),)),
-     ["mirrored", "INTEGER", "VARCHAR(9)"]),
-    ([numbered(), Column("a", Integer), Column("b", Integer, nullable=False)], Shared(mirrored=(("a", "b"),)),
-     ["mirrored", "nullable"]),
-    ([numbered(), Column("a", Text), Column("b", Text)], Shared(mirrored=(("a", "b"),)), ["mirrored", "long values"]),
-    ([numbered(), Column("a", JSON), Column("b", JSON)], Shared(mirrored=(("a", "b"),)), ["mirrored", "long values"]),
-    ([numbered(), Column("a", Integer, unique=True), Column("b", Integer)], Shared(mirrored=(("a", "b"),)),
-     ["mirrored", "(a)", "swapped"]),
-    ([numbered(), Column("a", Integer), Column("b", Integer, Computed("id"))], Shared(mirrored=(("a", "b"),)),
-     ["mirrored", "is computed"]),
-    ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "a"),)), ["mirrored", "twice"]),
-    ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "id"),)), ["mirrored"]),
-    ([numbered(), Column("two\nlines", Integer), Column("a", Integer)], Shared(local=("a",)), ["columns", "printable"]),
-])
+@pytest.mark.parametrize(
+    ("columns", "declared", "words"),
+    [
+        ([numbered(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
+        (
+            [numbered(), Column("scope", String), UniqueConstraint("scope", "id")],
+            Shared(rows=ROWS, key=("scope", "id")),
+            ["key", "'scope'", "nullable"],
+        ),
+        (
+            [numbered(), Column("scope", String, nullable=False), UniqueConstraint("scope", "id")],
+            Shared(rows=ROWS, key=("scope", "id")),
+            ["rows", "(id)", "each gateway generates"],
+        ),
+        (
+            [numbered(), Column("scope", String, nullable=False)],
+            Shared(rows=ROWS, key=("scope", "id")),
+            ["key", "unique constraint"],
+        ),
+        (
+            [numbered(), Column("a", String, nullable=False), UniqueConstraint("a", deferrable=True)],
+            Shared(key=("a",)),
+            ["key", "unique constraint"],
+        ),
+        (
+            [numbered(), Column("a", String, nullable=False), Index("i", "a", unique=True, postgresql_where="a > 'b'")],
+            Shared(key=("a",)),
+            ["key", "unique constraint"],
+        ),
+        ([numbered()], Shared(rows="id > 5", bulk=True), ["rows", "bulk"]),
+        ([numbered()], Shared(rows="missing = 1"), ["rows", "'missing'"]),
+        ([numbered()], Shared(rows="id = f(1)"), ["rows", "function"]),
+        ([numbered()], Shared(rows="1 = 1"), ["rows", "no column"]),
+        ([numbered()], Shared(local=("id",)), ["local", "'id'", "in the table's key"]),
+        ([numbered()], Shared(local=("missing",)), ["local", "'missing'"]),
+        ([numbered()], Shared(key=("missing",)), ["key", "'missing'"]),
+        ([numbered()], Shared(local="id"), ["local", "tuple"]),  # type: ignore[arg-type]
+        ([numbered()], Shared(mirrored=("a", "b")), ["mirrored", "pairs"]),  # type: ignore[arg-type]
+        ([numbered()], "yes", ["'yes'"]),
+        ([numbered()], {"rows": ROWS}, ["not a valid declaration"]),
+        ([numbered(), Column("a", Integer, info={"cluster": "yes"})], "shared", ["t.a", "'yes'"]),
+        ([numbered(), Column("a", Integer, info={"cluster": "shared"})], "local", ["t.a", "local"]),
+        (
+            [numbered(), Column("a", Integer, nullable=False)],
+            Shared(local=("a",)),
+            ["a:", "no default in the database"],
+        ),
+        ([numbered(), Column("a", Integer, server_default="1", unique=True)], Shared(local=("a",)), ["a:", "unique"]),
+        (
+            [numbered(), Column("a", Integer), Column("b", String(9))],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "INTEGER", "VARCHAR(9)"],
+        ),
+        (
+            [numbered(), Column("a", Integer), Column("b", Integer, nullable=False)],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "nullable"],
+        ),
+        (
+            [numbered(), Column("a", Text), Column("b", Text)],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "long values"],
+        ),
+        (
+            [numbered(), Column("a", JSON), Column("b", JSON)],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "long values"],
+        ),
+        (
+            [numbered(), Column("a", Integer, unique=True), Column("b", Integer)],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "(a)", "swapped"],
+        ),
+        (
+            [numbered(), Column("a", Integer), Column("b", Integer, Computed("id"))],
+            Shared(mirrored=(("a", "b"),)),
+            ["mirrored", "is computed"],
+        ),
+        ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "a"),)), ["mirrored", "twice"]),
+        ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "id"),)), ["mirrored"]),
+        (
+            [numbered(), Column("two\nlines", Integer), Column("a", Integer)],
+            Shared(local=("a",)),
+            ["columns", "printable"],
+        ),
+    ],
+)
 def test_what_would_stop_the_replication_is_refused(columns: list[Any], declared: object, words: list[str]) -> None:
     message = refused(table_of(*columns, cluster=declared))
     assert "public.t" in message
@@ -204,12 +276,20 @@ def test_what_would_stop_the_replication_is_refused(columns: list[Any], declared
 
 def test_good_ones_are_not_refused() -> None:
     assert read_one(scoped(), numbered(), cluster=Shared(rows=ROWS)).rows
-    found = read_one(Column("id", Uuid, primary_key=True), Column("scope", String, nullable=False),
-                     UniqueConstraint("scope", "id"), cluster=Shared(rows=ROWS, key=("scope", "id")))
+    found = read_one(
+        Column("id", Uuid, primary_key=True),
+        Column("scope", String, nullable=False),
+        UniqueConstraint("scope", "id"),
+        cluster=Shared(rows=ROWS, key=("scope", "id")),
+    )
     assert found.key == ("scope", "id")
     found = read_one(
-        numbered(), Column("a", String(45), unique=True), Column("b", String(45), unique=True), Column("c", Integer),
-        cluster=Shared(mirrored=(("a", "b"),), local=("c",)))
+        numbered(),
+        Column("a", String(45), unique=True),
+        Column("b", String(45), unique=True),
+        Column("c", Integer),
+        cluster=Shared(mirrored=(("a", "b"),), local=("c",)),
+    )
     assert (found.columns, found.mirrored) == (("id", "a", "b"), (("a", "b"),))
 
 
@@ -231,9 +311,13 @@ def test_a_shared_row_does_not_refer_to_a_local_table() -> None:
     assert read(two_tables("shared", "shared", reference())).warnings == ()
 
 
-@pytest.mark.parametrize(("child", "parent", "key"), [
-    ("local", "shared", "reference_from_local"), ("shared", "bulk", "reference_to_bulk"),
-])
+@pytest.mark.parametrize(
+    ("child", "parent", "key"),
+    [
+        ("local", "shared", "reference_from_local"),
+        ("shared", "bulk", "reference_to_bulk"),
+    ],
+)
 def test_references_that_may_surprise(child: str, parent: str, key: str) -> None:
     (warning,) = read(two_tables(child, parent, reference())).warnings
     assert (warning.key, warning.blocking, warning.field) == (key, False, "public.child.parent_id")
@@ -242,10 +326,16 @@ def test_references_that_may_surprise(child: str, parent: str, key: str) -> None
 def test_a_reference_to_a_table_of_some_shared_rows() -> None:
     def both(child: object) -> MetaData:
         metadata = MetaData()
-        Table("parent", metadata, scoped(), numbered(),
-              info={"cluster": Shared(rows=ROWS)})
-        Table("child", metadata, scoped(), numbered(), Column("parent", Integer),
-              ForeignKeyConstraint(["scope", "parent"], ["parent.scope", "parent.id"]), info={"cluster": child})
+        Table("parent", metadata, scoped(), numbered(), info={"cluster": Shared(rows=ROWS)})
+        Table(
+            "child",
+            metadata,
+            scoped(),
+            numbered(),
+            Column("parent", Integer),
+            ForeignKeyConstraint(["scope", "parent"], ["parent.scope", "parent.id"]),
+            info={"cluster": child},
+        )
         return metadata
 
     (warning,) = read(both("shared")).warnings
@@ -254,8 +344,7 @@ def test_a_reference_to_a_table_of_some_shared_rows() -> None:
 
 
 def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> None:
-    metadata = table_of(scoped(), numbered(),
-                        Column("address", String(45), unique=True), cluster=Shared(rows=ROWS))
+    metadata = table_of(scoped(), numbered(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS))
     (warning,) = read(metadata).warnings
     assert warning.key == "unique_rows" and "address" in warning.text and "scope" in warning.remedy
 
@@ -263,20 +352,47 @@ def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> Non
 # ---- conditions ----
 
 
-@pytest.mark.parametrize(("condition", "columns"), [
-    (ROWS, ("scope",)), ("NOT (Scope <> 'it''s') AND \"Kind\" IN (1, 2.5)", ("scope", "Kind")),
-    ("a IS NOT NULL or b != false", ("a", "b")), ("a='x'AND b>=1", ("a", "b")),
-])
+@pytest.mark.parametrize(
+    ("condition", "columns"),
+    [
+        (ROWS, ("scope",)),
+        ("NOT (Scope <> 'it''s') AND \"Kind\" IN (1, 2.5)", ("scope", "Kind")),
+        ("a IS NOT NULL or b != false", ("a", "b")),
+        ("a='x'AND b>=1", ("a", "b")),
+    ],
+)
 def test_conditions(condition: str, columns: tuple[str, ...]) -> None:
     assert condition_columns(condition) == columns
 
 
-@pytest.mark.parametrize("condition", [
-    "a = 1; drop table t", "a = 1 -- b", "a /* b */ = 1", "a = f(1)", 'a = "f" (1)', "a) or (true", "(a = 1",
-    "a = E'\\''", "a = 'x", "a = e'x'", "date '2020-01-01' = a", "a in (select b from c)", "a::text = 'x'",
-    "a || b = 'x'", "a = $1", "a = $$x$$", "a.b = 1", "a = 1b", "a = '\\'", "a = 'x' 'y'", 'a = "', "a ~ 'x'",
-    "a = 1\x00",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "a = 1; drop table t",
+        "a = 1 -- b",
+        "a /* b */ = 1",
+        "a = f(1)",
+        'a = "f" (1)',
+        "a) or (true",
+        "(a = 1",
+        "a = E'\\''",
+        "a = 'x",
+        "a = e'x'",
+        "date '2020-01-01' = a",
+        "a in (select b from c)",
+        "a::text = 'x'",
+        "a || b = 'x'",
+        "a = $1",
+        "a = $$x$$",
+        "a.b = 1",
+        "a = 1b",
+        "a = '\\'",
+        "a = 'x' 'y'",
+        'a = "',
+        "a ~ 'x'",
+        "a = 1\x00",
+    ],
+)
 def test_conditions_that_could_do_more_than_compare(condition: str) -> None:
     with pytest.raises(ValueError):
         condition_columns(condition)
@@ -307,23 +423,39 @@ def test_a_condition_never_leaves_its_parentheses(condition: str) -> None:
 
 # ---- the form that travels ----
 
-FULL = Scope((
-    TableScope("public", "voucher", "shared", key=("id",), sequences=("numbers",), why="declared"),
-    TableScope("public", "iface", "shared", rows=ROWS, key=("scope", "id"), columns=("scope", "id", "own", "peer"),
-               mirrored=(("own", "peer"),), why="declared: own addresses"),
-    TableScope("log", "accounting", "bulk", key=("session",)),
-    TableScope("public", "licence", "local", why="rule: one machine"),
-))
+FULL = Scope(
+    (
+        TableScope("public", "voucher", "shared", key=("id",), sequences=("numbers",), why="declared"),
+        TableScope(
+            "public",
+            "iface",
+            "shared",
+            rows=ROWS,
+            key=("scope", "id"),
+            columns=("scope", "id", "own", "peer"),
+            mirrored=(("own", "peer"),),
+            why="declared: own addresses",
+        ),
+        TableScope("log", "accounting", "bulk", key=("session",)),
+        TableScope("public", "licence", "local", why="rule: one machine"),
+    )
+)
 
 
 def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
     metadata = MetaData()
-    Table("Order Details v1.2", metadata, Column("Stay No", Integer, primary_key=True, key="number"),
-          Column('Zimmer-"Nr."', Integer, key="room"))
+    Table(
+        "Order Details v1.2",
+        metadata,
+        Column("Stay No", Integer, primary_key=True, key="number"),
+        Column('Zimmer-"Nr."', Integer, key="room"),
+    )
     Table("guest_tag", metadata, Column("guest", Integer))
     found = read(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
     assert [(one.name, one.columns) for one in found.scope.shared()] == [
-        ("public.Order Details v1.2", ("Stay No",)), ("public.guest_tag", ())]
+        ("public.Order Details v1.2", ("Stay No",)),
+        ("public.guest_tag", ()),
+    ]
     assert [(one.key, one.blocking) for one in found.warnings] == [("no_primary_key", False)]
     assert Scope.from_json(found.scope.to_json()) == found.scope
 
@@ -335,18 +467,52 @@ def test_travels_unchanged() -> None:
     assert FULL.find("public", "accounting") is None
 
 
-@pytest.mark.parametrize("change", [
-    {"schema": "pg_catalog"}, {"schema": "hsmx_cluster"}, {"schema": "information_schema"}, {"schema": ""},
-    {"schema": None}, {"table": "x\0"}, {"table": "x" * 64}, {"table": "ü" * 32}, {"table": "two\nlines"},
-    {"local": [7]}, {"table": ["x"]}, {"kind": "all"}, {"kind": ["shared"]}, {"kind": None}, {"rows": 7},
-    {"rows": "id = pg_sleep(9)"}, {"rows": "other = 1"}, {"rows": "id = '" + "x" * 500 + "'"}, {"why": "a\nb"},
-    {"why": "x" * 501}, {"why": None}, {"columns": ["a", "a"]}, {"columns": ["a"]}, {"columns": "id"},
-    {"columns": {"id": 1}}, {"columns": [f"c{number}" for number in range(1601)]}, {"key": [["id"]]},
-    {"mirrored": ["id"]}, {"mirrored": [["a"]]}, {"mirrored": [["a", "b", "c"]]}, {"mirrored": [["a", "id"]]},
-    {"mirrored": [["a", "b"], ["b", "c"]]}, {"mirrored": [["a", "a"]]}, {"mirrored": [[{}, []]]},
-    {"kind": "bulk", "rows": "id = 1"}, {"kind": "local", "rows": "id = 1"}, {"kind": "local", "columns": ["id"]},
-    {"sequences": ["a."]}, {"sequences": [7]}, {"sequences": ["a\tb"]}, {"unknown": 1},
-])
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"schema": "pg_catalog"},
+        {"schema": "hsmx_cluster"},
+        {"schema": "information_schema"},
+        {"schema": ""},
+        {"schema": None},
+        {"table": "x\0"},
+        {"table": "x" * 64},
+        {"table": "ü" * 32},
+        {"table": "two\nlines"},
+        {"local": [7]},
+        {"table": ["x"]},
+        {"kind": "all"},
+        {"kind": ["shared"]},
+        {"kind": None},
+        {"rows": 7},
+        {"rows": "id = pg_sleep(9)"},
+        {"rows": "other = 1"},
+        {"rows": "id = '" + "x" * 500 + "'"},
+        {"why": "a\nb"},
+        {"why": "x" * 501},
+        {"why": None},
+        {"columns": ["a", "a"]},
+        {"columns": ["a"]},
+        {"columns": "id"},
+        {"columns": {"id": 1}},
+        {"columns": [f"c{number}" for number in range(1601)]},
+        {"key": [["id"]]},
+        {"mirrored": ["id"]},
+        {"mirrored": [["a"]]},
+        {"mirrored": [["a", "b", "c"]]},
+        {"mirrored": [["a", "id"]]},
+        {"mirrored": [["a", "b"], ["b", "c"]]},
+        {"mirrored": [["a", "a"]]},
+        {"mirrored": [[{}, []]]},
+        {"kind": "bulk", "rows": "id = 1"},
+        {"kind": "local", "rows": "id = 1"},
+        {"kind": "local", "columns": ["id"]},
+        {"sequences": ["a."]},
+        {"sequences": [7]},
+        {"sequences": ["a\tb"]},
+        {"unknown": 1},
+    ],
+)
 def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
     good = {"schema": "public", "table": "t", "kind": "shared", "key": ["id"]}
     assert Scope.from_json(json.dumps({"tables": [good]})).tables[0].key == ("id",)
@@ -355,22 +521,42 @@ def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
     assert caught.value.remedy and len(caught.value.message) < 400
 
 
-@pytest.mark.parametrize("text", [
-    "", "[]", "{", "null", "{}", '{"tables": 7}', '{"tables": [7]}', '{"tables": [{}]}', '{"tables": [], "more": 1}',
-    "[" * 100_000, '{"tables": [' + "[" * 5000 + "]" * 5000 + "]}", b"\xff", b'{"tables": [{"schema": "\\ud800"}]}',
-    '{"tables": [], "x": "' + " " * scope.MAX_JSON + '"}',
-    json.dumps({"tables": [{"schema": "public", "table": "t", "kind": "local"}] * 2}),
-    json.dumps({"tables": [{"schema": "public", "table": f"t{n}", "kind": "local"} for n in range(2001)]}),
-])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "[]",
+        "{",
+        "null",
+        "{}",
+        '{"tables": 7}',
+        '{"tables": [7]}',
+        '{"tables": [{}]}',
+        '{"tables": [], "more": 1}',
+        "[" * 100_000,
+        '{"tables": [' + "[" * 5000 + "]" * 5000 + "]}",
+        b"\xff",
+        b'{"tables": [{"schema": "\\ud800"}]}',
+        '{"tables": [], "x": "' + " " * scope.MAX_JSON + '"}',
+        json.dumps({"tables": [{"schema": "public", "table": "t", "kind": "local"}] * 2}),
+        json.dumps({"tables": [{"schema": "public", "table": f"t{n}", "kind": "local"} for n in range(2001)]}),
+    ],
+)
 def test_what_is_no_scope_is_refused(text: str | bytes) -> None:
     with pytest.raises(ConfigError):
         Scope.from_json(text)
 
 
 JSON_VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=8)
+    st.none()
+    | st.booleans()
+    | st.integers()
+    | st.floats()
+    | st.text(max_size=8)
     | st.sampled_from(["public", "shared", "local", "bulk", "id", ROWS]),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=4), inner, max_size=2), max_leaves=8)
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=4), inner, max_size=2),
+    max_leaves=8,
+)
 FIELDS = ("schema", "table", "kind", "rows", "columns", "mirrored", "key", "sequences", "why")
 
 

@@ -77,14 +77,22 @@ def test_types() -> None:
 @pytest.mark.parametrize(
     ("narrow", "wide", "fits"),
     [
-        ("integer", "bigint", True), ("bigint", "integer", False), ("bigint", "numeric", True),
-        ("bigint", "numeric(4,0)", False), ("character varying(20)", "character varying(30)", True),
-        ("character varying(30)", "character varying(20)", False), ("character varying(20)", "character varying", True),
-        ("character varying", "character varying(20)", False), ("character varying(20)", "text", True),
-        ("numeric(4,2)", "numeric", True), ("numeric(4,2)", "numeric(6,3)", False), ("text", "bytea", False),
-        ("real", "double precision", True), ("integer", "text", False),
+        ("integer", "bigint", True),
+        ("bigint", "integer", False),
+        ("bigint", "numeric", True),
+        ("bigint", "numeric(4,0)", False),
+        ("character varying(20)", "character varying(30)", True),
+        ("character varying(30)", "character varying(20)", False),
+        ("character varying(20)", "character varying", True),
+        ("character varying", "character varying(20)", False),
+        ("character varying(20)", "text", True),
+        ("numeric(4,2)", "numeric", True),
+        ("numeric(4,2)", "numeric(6,3)", False),
+        ("text", "bytea", False),
+        ("real", "double precision", True),
+        ("integer", "text", False),
     ],
-)  # fmt: skip
+)
 def test_which_types_take_every_value_of_another(narrow: str, wide: str, fits: bool) -> None:
     assert fits_into(narrow, wide) is fits
 
@@ -132,8 +140,13 @@ _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.text
 
 
 @given(
-    st.dictionaries(st.sampled_from(["name", "columns", "key", "constraints"]), _JUNK | st.lists(
-        st.dictionaries(st.sampled_from(["name", "type", "travels", "required", "filled", "generated"]), _JUNK)))
+    st.dictionaries(
+        st.sampled_from(["name", "columns", "key", "constraints"]),
+        _JUNK
+        | st.lists(
+            st.dictionaries(st.sampled_from(["name", "type", "travels", "required", "filled", "generated"]), _JUNK)
+        ),
+    )
 )
 def test_hostile_layouts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
     try:

@@ -25,12 +25,21 @@ def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
     assert set(failed) == set(done) == {"under_way", "error", "began_at", "ended_at", "progress", "result"}
 
 
-@pytest.mark.parametrize(("error", "stalled", "expected"), [
-    (SchemaMismatch("Missing.", "Migrate."), (), ("Missing.", "Migrate.")),
-    (SchemaMismatch("Missing.", "Migrate."), ("hsmx_cluster",), ("", "")),
-    (TimeoutError(), (), ("The database task failed: the operation timed out.",
-                          "Check the agent's log: journalctl -u hsmx-cluster-agent")),
-])
+@pytest.mark.parametrize(
+    ("error", "stalled", "expected"),
+    [
+        (SchemaMismatch("Missing.", "Migrate."), (), ("Missing.", "Migrate.")),
+        (SchemaMismatch("Missing.", "Migrate."), ("hsmx_cluster",), ("", "")),
+        (
+            TimeoutError(),
+            (),
+            (
+                "The database task failed: the operation timed out.",
+                "Check the agent's log: journalctl -u hsmx-cluster-agent",
+            ),
+        ),
+    ],
+)
 def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
     follows = MagicMock()

@@ -16,8 +16,10 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     told = verify._plain(VerifyResult(tables, 1.0))
     assert len(json.dumps(told)) < MAX_MESSAGE / 2
     assert told["tables"][0]["differing"][0][0].startswith("0000") and len(told["tables"][0]["differing"]) > 5
-    looks = [{"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
-             for each in ({}, {"ended_at": "2030", "result": told})]
+    looks = [
+        {"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
+        for each in ({}, {"ended_at": "2030", "result": told})
+    ]
     (found,) = events_between(looks[0], looks[1], "gw-b")
     assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
     assert found.evidence[-2] == "public.t19: rows that differ: 1,000" and sum(map(len, found.evidence)) < 10_000

@@ -40,8 +40,14 @@ traffic processed:
 
 
 def setup(where: Path, **changes: Any) -> dict[str, Any]:
-    return {"program": "/usr/sbin/conntrackd", "directory": str(where), "links": LINKS, "shared": ["10.0.0.100"],
-            "lease_s": 2.0, **changes}  # fmt: skip
+    return {
+        "program": "/usr/sbin/conntrackd",
+        "directory": str(where),
+        "links": LINKS,
+        "shared": ["10.0.0.100"],
+        "lease_s": 2.0,
+        **changes,
+    }
 
 
 # -- text ---------------------------------------------------------------------------------------------------------
@@ -53,11 +59,17 @@ def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() ->
     assert [default for default, _ in channels] == [" Default", ""]
     first, second = ([line.strip() for line in lines.splitlines()] for _, lines in channels)
     assert first[:4] == [
-        "IPv4_address 10.99.0.1", "IPv4_Destination_Address 10.99.0.2", "Port 3780", "Interface sync0",
-    ]  # fmt: skip
+        "IPv4_address 10.99.0.1",
+        "IPv4_Destination_Address 10.99.0.2",
+        "Port 3780",
+        "Interface sync0",
+    ]
     assert second[:4] == [
-        "IPv6_address fd00:98::1", "IPv6_Destination_Address fd00:98::2", "Port 3780", "Interface backup0.7",
-    ]  # fmt: skip
+        "IPv6_address fd00:98::1",
+        "IPv6_Destination_Address fd00:98::2",
+        "Port 3780",
+        "Interface backup0.7",
+    ]
     assert "Mode FTFW" in text and "Path /state/c/control" in text and "LockFile /state/c/lock" in text
 
 
@@ -66,9 +78,13 @@ def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
     ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
     assert ignored
     assert {line.strip() for line in ignored[1].splitlines()} == {
-        "IPv4_address 127.0.0.1", "IPv6_address ::1", "IPv4_address 10.0.0.1", "IPv4_address 10.99.0.1",
-        "IPv6_address fd00::1", "IPv4_address 10.0.0.100",
-    }  # fmt: skip
+        "IPv4_address 127.0.0.1",
+        "IPv6_address ::1",
+        "IPv4_address 10.0.0.1",
+        "IPv4_address 10.99.0.1",
+        "IPv6_address fd00::1",
+        "IPv4_address 10.0.0.100",
+    }
 
 
 @pytest.mark.parametrize(
@@ -83,11 +99,17 @@ def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
         for hostile in ("", "10.99.0.1 }", "10.99.0.1/24", "::1%eth0 {", "host", 1, None)
     ]
     + [
-        {"links": []}, {"links": [{**LINKS[0], "peer": "fd00::2"}]}, {"shared": ["10.0.0.100\n}"]},
-        {"directory": "/state dir"}, {"directory": "/state\n}"}, {"directory": "state"}, {"directory": "/" + "d" * 100},
-        {"program": "/bin/conntrackd -x"}, {"program": "conntrackd"},
+        {"links": []},
+        {"links": [{**LINKS[0], "peer": "fd00::2"}]},
+        {"shared": ["10.0.0.100\n}"]},
+        {"directory": "/state dir"},
+        {"directory": "/state\n}"},
+        {"directory": "state"},
+        {"directory": "/" + "d" * 100},
+        {"program": "/bin/conntrackd -x"},
+        {"program": "conntrackd"},
     ],
-)  # fmt: skip
+)
 def test_nothing_else_can_be_written_into_it(changes: dict[str, Any]) -> None:
     with pytest.raises(ClusterError):
         ConntrackConfig.parsed(setup(Path("/state/c"), **changes))
@@ -311,9 +333,12 @@ def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
 
 
 def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    tracking: ConnectionTracking,
+    told: list[str],
+    monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
-) -> None:  # fmt: skip
+) -> None:
     caplog.set_level("INFO")
     monkeypatch.setattr(conntrack, "_MAXIMUM", tmp_path / "nf_conntrack_max")
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))

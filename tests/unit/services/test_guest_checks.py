@@ -17,10 +17,11 @@ from flask_hsmx_cluster.services.guest_checks import NotServed
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 
 CHECKS = (
-    GuestCheck("portal", "lan0", name="portal", runs_on="both"), GuestCheck("dhcp", "lan0", name="dhcp"),
+    GuestCheck("portal", "lan0", name="portal", runs_on="both"),
+    GuestCheck("dhcp", "lan0", name="dhcp"),
     GuestCheck("uplink", "lan0", "192.0.2.1:443", name="uplink"),
     GuestCheck("dns", "lan0", "a.example", name="dns", command=("/usr/sbin/dnsmasq", "--test")),
-)  # fmt: skip
+)
 
 
 class Gateway:
@@ -35,13 +36,23 @@ class Gateway:
 
     def rows(self) -> list[dict[str, Any]]:
         def finding(name: str, bad: set[str]) -> dict[str, Any]:
-            return {"state": "bad" if name in bad else "good", "problem": "No." if name in bad else "",
-                    "upstream": name == "uplink"}  # fmt: skip
+            return {
+                "state": "bad" if name in bad else "good",
+                "problem": "No." if name in bad else "",
+                "upstream": name == "uplink",
+            }
 
         active = self.pair.active
         missed = active.broken | (set() if self is active else active.closed)
-        return [{"name": one.name, "active": self is active, "served": finding(one.name, missed),
-                 "standby": finding(one.name, self.broken & {"portal", "dns"})} for one in CHECKS]  # fmt: skip
+        return [
+            {
+                "name": one.name,
+                "active": self is active,
+                "served": finding(one.name, missed),
+                "standby": finding(one.name, self.broken & {"portal", "dns"}),
+            }
+            for one in CHECKS
+        ]
 
     def handle(self, _verb: str, handler: Any) -> None:
         self.answer = handler
@@ -82,12 +93,22 @@ def trying(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return Pair(monkeypatch, moves_role=True)
 
 
-@pytest.mark.parametrize(("here", "there", "moves", "said"), [
-    ("portal", "", 1, ""), ("dns", "", 1, ""), ("", "portal", 0, ""), ("", "dns", 0, ""),
-    ("portal", "portal", 0, "either"), ("dns", "dns", 0, "either"), ("uplink", "uplink", 0, "upstream"),
-    ("dhcp", "dhcp", 0, "cannot run this check"), ("dhcp", "", 0, "cannot run this check"),
-    ("dns", "portal", 0, "fails the check portal"), ("portal", "dns", 0, "fails the check dns"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("here", "there", "moves", "said"),
+    [
+        ("portal", "", 1, ""),
+        ("dns", "", 1, ""),
+        ("", "portal", 0, ""),
+        ("", "dns", 0, ""),
+        ("portal", "portal", 0, "either"),
+        ("dns", "dns", 0, "either"),
+        ("uplink", "uplink", 0, "upstream"),
+        ("dhcp", "dhcp", 0, "cannot run this check"),
+        ("dhcp", "", 0, "cannot run this check"),
+        ("dns", "portal", 0, "fails the check portal"),
+        ("portal", "dns", 0, "fails the check dns"),
+    ],
+)
 def test_the_role_moves_only_on_evidence(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
     pair.active.broken, pair.passive.broken = set(here.split()), set(there.split())
     assert pair.moves_after(2000) == moves
@@ -133,12 +154,20 @@ def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pyte
         checks.configure({})
 
 
-@pytest.mark.parametrize(("here", "there", "moves", "said"), [
-    ("portal", "", 1, ""), ("dhcp", "", 1, ""), ("", "portal", 0, ""),
-    ("portal", "portal", 0, "either"), ("uplink", "uplink", 0, "upstream"), ("dhcp", "dhcp", 1, "also failed"),
-    ("dhcp", "portal", 0, "fails the check portal"), ("dhcp portal", "portal", 1, "either"),
-    ("portal", "dhcp", 1, "fails the check portal"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("here", "there", "moves", "said"),
+    [
+        ("portal", "", 1, ""),
+        ("dhcp", "", 1, ""),
+        ("", "portal", 0, ""),
+        ("portal", "portal", 0, "either"),
+        ("uplink", "uplink", 0, "upstream"),
+        ("dhcp", "dhcp", 1, "also failed"),
+        ("dhcp", "portal", 0, "fails the check portal"),
+        ("dhcp portal", "portal", 1, "either"),
+        ("portal", "dhcp", 1, "fails the check portal"),
+    ],
+)
 def test_one_failover_is_tried_if_the_check_says_so(trying: Pair, here: str, there: str, moves: int, said: str) -> None:
     trying.active.broken, trying.passive.broken = set(here.split()), set(there.split())
     assert trying.moves_after(2000) == moves
@@ -197,14 +226,21 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
         assert states == ["doubtful", "doubtful", "good", "doubtful", "doubtful", last]
 
 
-@pytest.mark.parametrize(("told", "words"), [
-    ({}, "kind is missing"), ({"kind": ["dns"]}, "kind must not"), ({"kind": "dhcp", "port": 67}, "network interface"),
-    ({"kind": "dhcp", "runs_on": "both"}, "runs_on"), ({"kind": "dhcp", "ipv6": True}, "DHCPv6"),
-    ({"kind": "dhcp", "command": "dnsmasq --test"}, "command"), ({"kind": "dhcp", "moves_role": 1}, "moves_role"),
-    *(({"kind": "portal", "ask": ask}, "ask") for ask in ("http://a/", "/a b", ":0/", "/\r\n", None)),
-    *(({"kind": "dns", "ask": ask}, "ask") for ask in ("", "a..b", "ü.example", "a" * 64)),
-    *(({"kind": "uplink", "ask": ask}, "ask") for ask in (" ", "a.example:80", "192.0.2.1", "[2001:db8::1]:80")),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("told", "words"),
+    [
+        ({}, "kind is missing"),
+        ({"kind": ["dns"]}, "kind must not"),
+        ({"kind": "dhcp", "port": 67}, "network interface"),
+        ({"kind": "dhcp", "runs_on": "both"}, "runs_on"),
+        ({"kind": "dhcp", "ipv6": True}, "DHCPv6"),
+        ({"kind": "dhcp", "command": "dnsmasq --test"}, "command"),
+        ({"kind": "dhcp", "moves_role": 1}, "moves_role"),
+        *(({"kind": "portal", "ask": ask}, "ask") for ask in ("http://a/", "/a b", ":0/", "/\r\n", None)),
+        *(({"kind": "dns", "ask": ask}, "ask") for ask in ("", "a..b", "ü.example", "a" * 64)),
+        *(({"kind": "uplink", "ask": ask}, "ask") for ask in (" ", "a.example:80", "192.0.2.1", "[2001:db8::1]:80")),
+    ],
+)
 def test_what_cannot_work_is_refused_by_its_field(told: dict[str, Any], words: str) -> None:
     with pytest.raises(ConfigError, match=words):
         guest_check_from({"port": "lan0", **told})
@@ -212,8 +248,14 @@ def test_what_cannot_work_is_refused_by_its_field(told: dict[str, Any], words: s
 
 def test_kernel_state_is_refreshed_before_the_addresses_until_that_works_and_is_never_removed(tmp_path: Path) -> None:
     table, services = tmp_path / "table", FirmwareServices()
-    stated = {"name": "set", "start": ["/bin/true"], "status": ["/bin/true"], "stop": ["/bin/rm", "-r", str(table)],
-              "refresh": ["/usr/bin/touch", str(table / "guests")], "limit_s": 60}  # fmt: skip
+    stated = {
+        "name": "set",
+        "start": ["/bin/true"],
+        "status": ["/bin/true"],
+        "stop": ["/bin/rm", "-r", str(table)],
+        "refresh": ["/usr/bin/touch", str(table / "guests")],
+        "limit_s": 60,
+    }
     with pytest.raises(ConfigError, match="both"):
         service_from(stated)
     services.configure({"owner": str(tmp_path), "services": [{**stated, "runs_on": "both"}]})

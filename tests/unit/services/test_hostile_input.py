@@ -83,7 +83,8 @@ def test_a_unit_that_is_no_text_is_named(unit: Any) -> None:
 
 @pytest.mark.parametrize("key", ["SERVICES", "HOOKS", "CONNTRACK", "PASSIVE_INTERNET", "PPPD", "OWN_ADDRESSES"])
 @pytest.mark.parametrize(
-    "value", ["[" * 100_000, "9" * 5000, b"[]", {"a": 1}, [[]], ["[["], 7, object(), "NaN", "\ud800"])
+    "value", ["[" * 100_000, "9" * 5000, b"[]", {"a": 1}, [[]], ["[["], 7, object(), "NaN", "\ud800"]
+)
 def test_a_key_of_a_wrong_type_is_named(key: str, value: Any) -> None:
     with pytest.raises(ConfigError, match=f"HSMX_CLUSTER_{key} "):
         Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", f"HSMX_CLUSTER_{key}": value})
@@ -99,7 +100,7 @@ def test_one_that_cannot_be_told_to_stop_hinders_no_other(
     stated = [
         {"name": "loop", "run": SLEEP},
         {"name": "x", "start": ["/bin/true"], "stop": ["/bin/true"], "status": ["/bin/true"]},
-    ]  # fmt: skip
+    ]
     services.configure({"owner": str(tmp_path), "services": stated})
 
     def none(*_arguments: Any, **_options: Any) -> Program:
@@ -283,8 +284,16 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
     names = ("forks", "frees", "closes", "exits", "odd", "prints")
-    stated = [{"name": name, "step": "after_active", "order": number, "number": number,
-               "limit_s": 0.3 if name == "frees" else 20.0} for number, name in enumerate(names)]  # fmt: skip
+    stated = [
+        {
+            "name": name,
+            "step": "after_active",
+            "order": number,
+            "number": number,
+            "limit_s": 0.3 if name == "frees" else 20.0,
+        }
+        for number, name in enumerate(names)
+    ]
     hooks = Hooks(Transition("because", 7), Runner())
     hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
     try:

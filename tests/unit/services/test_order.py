@@ -134,8 +134,14 @@ def test_participants_become_active_in_their_order_and_passive_the_other_way_rou
         conductor.want(stage, turn)
         conductor.want(stage, turn)
         assert within(10, lambda stage=stage, turn=turn: (stage, turn) in reached)
-    assert log[:6] == ["x before_active", "y before_active", "x after_active", "y after_active", "y before_passive",
-                       "x before_passive"]  # fmt: skip
+    assert log[:6] == [
+        "x before_active",
+        "y before_active",
+        "x after_active",
+        "y after_active",
+        "y before_passive",
+        "x before_passive",
+    ]
     assert sorted(log[6:]) == ["x after_passive", "y after_passive"], "at the same time"
 
 

@@ -83,8 +83,11 @@ def test_a_service_that_cannot_work_is_refused_in_words(stated: Any, words: str)
 
 def test_hooks_of_the_configuration_are_commands() -> None:
     assert hook_from({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
-    for stated in ({"name": "x", "step": "after_active"}, {"name": "x", "step": "after_active", "number": 0},
-                   {"name": "x", "step": "later", "command": SLEEP}):  # fmt: skip
+    for stated in (
+        {"name": "x", "step": "after_active"},
+        {"name": "x", "step": "after_active", "number": 0},
+        {"name": "x", "step": "later", "command": SLEEP},
+    ):
         with pytest.raises(ConfigError):
             hook_from(stated)
 
@@ -143,8 +146,13 @@ def runs(services: FirmwareServices) -> list[str]:
 
 
 def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path: Path) -> None:
-    configure(firmware, tmp_path, {"name": "late", "run": SLEEP}, {"name": "early", "run": SLEEP, "when": "before"},
-              {"name": "both", "run": SLEEP, "runs_on": "both"})  # fmt: skip
+    configure(
+        firmware,
+        tmp_path,
+        {"name": "late", "run": SLEEP},
+        {"name": "early", "run": SLEEP, "when": "before"},
+        {"name": "both", "run": SLEEP, "runs_on": "both"},
+    )
     firmware.tick(boot_time_s())
     assert runs(firmware) == ["both"]
     firmware.before_active()
@@ -166,6 +174,7 @@ def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
     firmware.after_active()
     now = boot_time_s()
     for again in (1, 2, 3):
+
         def died(again: int = again, now: float = now) -> bool:
             firmware.tick(now)
             return bool(firmware.status()["services"][0]["restarts"] == again)
@@ -183,11 +192,17 @@ def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServic
     """The agent is silent while a start is under way: it ends, and no other one begins."""
     started, stopped = tmp_path / "started", tmp_path / "stopped"
     configure(
-        firmware, tmp_path,
-        {"name": "slow", "start": ["/bin/sh", "-c", f"touch {started}; sleep 3600"], "limit_s": 60,
-         "stop": ["/bin/touch", str(stopped)], "status": ["/bin/false"]},
+        firmware,
+        tmp_path,
+        {
+            "name": "slow",
+            "start": ["/bin/sh", "-c", f"touch {started}; sleep 3600"],
+            "limit_s": 60,
+            "stop": ["/bin/touch", str(stopped)],
+            "status": ["/bin/false"],
+        },
         {"name": "next", "run": SLEEP},
-    )  # fmt: skip
+    )
     refused: list[ClusterError] = []
 
     def become_active() -> None:
@@ -210,7 +225,7 @@ def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServic
 def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
     """Its children would be a second daemon: on the other gateway, or beside the one that is started again."""
     child = tmp_path / "child"
-    deaf = f"trap \"\" TERM; touch {child}; while :; do sleep 0.05; done"
+    deaf = f'trap "" TERM; touch {child}; while :; do sleep 0.05; done'
     leaves = f"sh -c '{deaf}' & while [ ! -e {tmp_path}/end ]; do sleep 0.02; done"
     configure(firmware, tmp_path, {"name": "x", "run": ["/bin/sh", "-c", leaves]})
     firmware.after_active()
@@ -235,8 +250,12 @@ def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
 ) -> None:
     flag = tmp_path / "runs"
     flag.touch()
-    stated = {"name": "x", "start": ["/usr/bin/touch", str(flag)], "stop": ["/bin/rm", str(flag)],
-              "status": ["/usr/bin/test", "-e", str(flag)]}  # fmt: skip
+    stated = {
+        "name": "x",
+        "start": ["/usr/bin/touch", str(flag)],
+        "stop": ["/bin/rm", str(flag)],
+        "status": ["/usr/bin/test", "-e", str(flag)],
+    }
     configure(firmware, tmp_path, stated)
     firmware.tick(boot_time_s())
     assert not flag.exists() and runs(firmware) == []
@@ -247,8 +266,12 @@ def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
 
 
 def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_path: Path) -> None:
-    stated = {"name": "x", "start": ["/bin/true"], "stop": ["/bin/sh", "-c", "echo busy; exit 1"],
-              "status": ["/bin/true"]}  # fmt: skip
+    stated = {
+        "name": "x",
+        "start": ["/bin/true"],
+        "stop": ["/bin/sh", "-c", "echo busy; exit 1"],
+        "status": ["/bin/true"],
+    }
     configure(firmware, tmp_path, stated)
     firmware.after_active()
     with pytest.raises(CommandFailed, match="could not be stopped"):
@@ -354,10 +377,19 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
     names = ("good", "hangs", "crashes", "fails")
-    stated = [{"name": name, "step": "after_active", "order": -number, "number": number,
-               "limit_s": 0.2 if name == "hangs" else 20.0} for number, name in enumerate(names)]  # fmt: skip
-    looks = [{"name": name, "every_s": 0.1, "limit_s": 20.0, "number": number}
-             for number, name in ((4, "fine"), (5, "poor"))]  # fmt: skip
+    stated = [
+        {
+            "name": name,
+            "step": "after_active",
+            "order": -number,
+            "number": number,
+            "limit_s": 0.2 if name == "hangs" else 20.0,
+        }
+        for number, name in enumerate(names)
+    ]
+    looks = [
+        {"name": name, "every_s": 0.1, "limit_s": 20.0, "number": number} for number, name in ((4, "fine"), (5, "poor"))
+    ]
     runner = Runner()
     hooks, checks = Hooks(Transition("because", 7), runner), Checks(runner)
     hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
@@ -370,8 +402,14 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         for words in ("ValueError: no good", "status -6", "exceeded its time limit"):
             assert words in caught.value.message
         assert "role='active', reason='because', term=7" in (tmp_path / "notes").read_text()
-        assert within(20, lambda: not any(b"sleep" in Path("/proc", str(one), "comm").read_bytes()
-                                          for one in processes(f"{tmp_path}:app")))  # fmt: skip
+        assert within(
+            20,
+            lambda: (
+                not any(
+                    b"sleep" in Path("/proc", str(one), "comm").read_bytes() for one in processes(f"{tmp_path}:app")
+                )
+            ),
+        )
         assert within(60, lambda: [one["state"] for one in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]

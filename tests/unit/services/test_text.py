@@ -49,7 +49,7 @@ def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> N
         ({"state": "unknown"}, "info", "not been checked yet"),
         ({"state": "lending"}, "ok", "the passive gateway reaches the internet through this gateway"),
     ],
-)  # fmt: skip
+)
 def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
     found = said(passive_internet={**WAY, **changes})
     (row,) = found.rows

@@ -103,7 +103,8 @@ def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_swit
     assert membership is not None
     paths = {path.name: (path.ends, path.former) for path in topology.udp_paths(membership, 5405)}
     assert paths["sync"] == (
-        UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405), UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
+        UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405),
+        UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405),
     )
     world.cut = False
     world.b.service.on_peer_revision(99)

@@ -22,20 +22,40 @@ def read(text: str) -> str:
 
 CLEAR = {
     "10.0.0.7/24 lan0": [
-        "10.0.0.7 255.255.255.0", "10.0.0.7/255.255.255.0", "10.0.0.7 /24", "10.0.0.7 / 24", "10.0.0.7/24;",
-        "\ufeff10.0.0.7\u00a0/24\u200b", "10.0.0.7 NETMASK 0xFFFFFF00", "10.0.0.7 (255.255.255.0)",
-        "10.0.0.7/24 255.255.255.0", "IP addresses\n10.0.0.7/24", "```csv\n10.0.0.7/24\n```",
-        "10.0.0.7 CIDR 24", "10.0.0.7 prefix length 24", "10.0.0.7 subnet 255.255.255.0",
-        "Aliases in 10.0.0.0/24\nAlias IP;Note\n10.0.0.7/24;", "IP/Netmask\n10.0.0.7/24",
-        "IP Subnet mask\n10.0.0.7 255.255.255.0", "Hotel Astoria 2026\n\n10.0.0.7/24", "IP;Len\n10.0.0.7;24",
-        "Adresse IP;Masque\n10.0.0.7;255.255.255.0", "IP-adres;Masker\n10.0.0.7;24", "Aliases of lan0\n10.0.0.7/24",
+        "10.0.0.7 255.255.255.0",
+        "10.0.0.7/255.255.255.0",
+        "10.0.0.7 /24",
+        "10.0.0.7 / 24",
+        "10.0.0.7/24;",
+        "\ufeff10.0.0.7\u00a0/24\u200b",
+        "10.0.0.7 NETMASK 0xFFFFFF00",
+        "10.0.0.7 (255.255.255.0)",
+        "10.0.0.7/24 255.255.255.0",
+        "IP addresses\n10.0.0.7/24",
+        "```csv\n10.0.0.7/24\n```",
+        "10.0.0.7 CIDR 24",
+        "10.0.0.7 prefix length 24",
+        "10.0.0.7 subnet 255.255.255.0",
+        "Aliases in 10.0.0.0/24\nAlias IP;Note\n10.0.0.7/24;",
+        "IP/Netmask\n10.0.0.7/24",
+        "IP Subnet mask\n10.0.0.7 255.255.255.0",
+        "Hotel Astoria 2026\n\n10.0.0.7/24",
+        "IP;Len\n10.0.0.7;24",
+        "Adresse IP;Masque\n10.0.0.7;255.255.255.0",
+        "IP-adres;Masker\n10.0.0.7;24",
+        "Aliases of lan0\n10.0.0.7/24",
         "IP;Subnet;Note\n10.0.0.7;255.255.255.0;",
-        "IP;Mask;Gateway;Old\n10.0.0.7;24;10.0.0.254;10.9.0.8", "Stand 12/2026\nIP;Note\n10.0.0.7/24;",
+        "IP;Mask;Gateway;Old\n10.0.0.7;24;10.0.0.254;10.9.0.8",
+        "Stand 12/2026\nIP;Note\n10.0.0.7/24;",
     ],
     "10.0.0.7/24 back0 mail, old": [
-        "10.0.0.7/24 @back0 mail, old", "10.0.0.7 @ BACK0 /24 mail, old", "10.0.0.7/24\t@back0 mail, old",
-        "10.0.0.7\t255.255.255.0\tback0\tmail, old", "10.0.0.7;mail, old;back0;255.255.255.0",
-        '"10.0.0.7/24","back0","mail, old"', "alias    10.0.0.7/24   back0    mail, old",
+        "10.0.0.7/24 @back0 mail, old",
+        "10.0.0.7 @ BACK0 /24 mail, old",
+        "10.0.0.7/24\t@back0 mail, old",
+        "10.0.0.7\t255.255.255.0\tback0\tmail, old",
+        "10.0.0.7;mail, old;back0;255.255.255.0",
+        '"10.0.0.7/24","back0","mail, old"',
+        "alias    10.0.0.7/24   back0    mail, old",
         'sep=,\rAliases,,\r,,\rNOTE ,Interface,Prefix,IP Address\r"mail,\nold", back0,24.0,10.0.0.7,\r,,',
         "#;IPv4;Subnet mask;Port;Name;Comment\n1;10.0.0.7;255.255.255.0;back0;mail, old;checked",
         "IP Address  Netmask  Interface  Note\n10.0.0.7  255.255.255.0  back0  mail, old",
@@ -43,41 +63,97 @@ CLEAR = {
         "| IP | port | note |\n| --- | --- | --- |\n| 10.0.0.7/24 | back0 | mail, old |",
     ],
     "10.0.0.7/24 lan0|10.0.0.8/24 lan0": [
-        "10.0.0.7-8/24", "10.0.0.7/24 – 10.0.0.8/24", "10.0.0.7..8 255.255.255.0", "10.0.0.7 to 10.0.0.8 /24",
-        "10.0.0.7 to 8 /24", "10.0.0.7-8 mask255.255.255.0",
-        "IP from;IP to;Mask\n10.0.0.7;10.0.0.8;24", "Start;Stop;Mask\n10.0.0.7;10.0.0.8;24",
-        "Starting IP;Ending IP;Mask\n10.0.0.7;10.0.0.8;24", "IP von;IP bis;Maske\n10.0.0.7;10.0.0.8;24",
+        "10.0.0.7-8/24",
+        "10.0.0.7/24 – 10.0.0.8/24",
+        "10.0.0.7..8 255.255.255.0",
+        "10.0.0.7 to 10.0.0.8 /24",
+        "10.0.0.7 to 8 /24",
+        "10.0.0.7-8 mask255.255.255.0",
+        "IP from;IP to;Mask\n10.0.0.7;10.0.0.8;24",
+        "Start;Stop;Mask\n10.0.0.7;10.0.0.8;24",
+        "Starting IP;Ending IP;Mask\n10.0.0.7;10.0.0.8;24",
+        "IP von;IP bis;Maske\n10.0.0.7;10.0.0.8;24",
         "10.0.0.7 - 8 255.255.255.0",
-        "From;To;Mask\n10.0.0.7;10.0.0.8;24", "ip,mask\n10.0.0.7,24\n\ufeffmask;ip\n24;10.0.0.8",
+        "From;To;Mask\n10.0.0.7;10.0.0.8;24",
+        "ip,mask\n10.0.0.7,24\n\ufeffmask;ip\n24;10.0.0.8",
     ],
     "2001:db8::f/64 lan0|2001:db8::10/64 lan0": ["2001:DB8::F-2001:0DB8::10/64", "[2001:db8::f]..[2001:db8::10] /64"],
     "10.0.0.7/32 back0": ["10.0.0.7 back0", "10.0.0.7 dev back0"],
-    "10.0.0.7/32 lan0 NAT for 10.1.0.5": ["10.0.0.7 # NAT for 10.1.0.5", "10.0.0.7 NAT for 10.1.0.5",
-                                          "ip;note\n10.0.0.7;NAT for 10.1.0.5"],
+    "10.0.0.7/32 lan0 NAT for 10.1.0.5": [
+        "10.0.0.7 # NAT for 10.1.0.5",
+        "10.0.0.7 NAT for 10.1.0.5",
+        "ip;note\n10.0.0.7;NAT for 10.1.0.5",
+    ],
     "10.0.0.7/32 lan0 #12": ["10.0.0.7 #12", "name;ip\n#12;10.0.0.7"],
     "10.0.0.7/32 lan0 Café": ["10.0.0.7 Cafe\u0301"],
 }
 UNCLEAR = {
-    "second address": ["10.0.0.7 10.0.0.8", "10.0.0.7;10.0.0.8", "10.0.0.7 web 2001:db8::8 mail",
-                       "10.0.0.7 pool to 10.0.0.20", "10.0.0.7 for 10.1.0.5, 10.0.0.8 for 10.1.0.6"],
+    "second address": [
+        "10.0.0.7 10.0.0.8",
+        "10.0.0.7;10.0.0.8",
+        "10.0.0.7 web 2001:db8::8 mail",
+        "10.0.0.7 pool to 10.0.0.20",
+        "10.0.0.7 for 10.1.0.5, 10.0.0.8 for 10.1.0.6",
+    ],
     "end of a range": ["IP;Secondary IP\n10.0.0.7;10.0.0.9"],
-    "prefix length": ["10.0.0.7 24", "10.0.0.7;24;x", "10.0.0.7/", "10.0.0.7/33", "2001:db8::7 255.255.0.0",
-                      "ip;Präfix\n10.0.0.7;24", "ip;mask\n10.0.0.7;#N/A", "10.0.0.7/16 255.255.255.0",
-                      "10.0.0.7;web;24", "10.0.0.7 web / 24", "10.0.0.7 subnet 24", "10.0.0.7 24bit", "10.0.0.7 [24]",
-                      "ip;note;subnet\n10.0.0.7;x;24", "Präfix;ip\n24.0;10.0.0.7", "IP;Note;Size\n10.0.0.7;x;24",
-                      "10.0.0.7;mail;24;x", "10.0.0.7 Präfix 24", "10.0.0.7 masque 24", "10.0.0.7 ∕24"],
+    "prefix length": [
+        "10.0.0.7 24",
+        "10.0.0.7;24;x",
+        "10.0.0.7/",
+        "10.0.0.7/33",
+        "2001:db8::7 255.255.0.0",
+        "ip;Präfix\n10.0.0.7;24",
+        "ip;mask\n10.0.0.7;#N/A",
+        "10.0.0.7/16 255.255.255.0",
+        "10.0.0.7;web;24",
+        "10.0.0.7 web / 24",
+        "10.0.0.7 subnet 24",
+        "10.0.0.7 24bit",
+        "10.0.0.7 [24]",
+        "ip;note;subnet\n10.0.0.7;x;24",
+        "Präfix;ip\n24.0;10.0.0.7",
+        "IP;Note;Size\n10.0.0.7;x;24",
+        "10.0.0.7;mail;24;x",
+        "10.0.0.7 Präfix 24",
+        "10.0.0.7 masque 24",
+        "10.0.0.7 ∕24",
+    ],
     "without a name": ["ip;\n10.0.0.7;10.0.0.9"],
     "is not a netmask": ["10.0.0.7 0.0.0.255", "10.0.0.7 255.0.255.0", "10.0.0.7 255.255.255"],
     "right after the address": ["10.0.0.7 web /24", "10.0.0.7 web @back0", "10.0.0.7 ／24"],
-    "is the interface": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c",
-                         "10.0.0.7/24;dmz0;mail"],
+    "is the interface": [
+        "10.0.0.7 back0 web",
+        "10.0.0.7 web (back0)",
+        "10.0.0.7;eth7;web",
+        "10.0.0.7 a b @ back0 c",
+        "10.0.0.7/24;dmz0;mail",
+    ],
     "in a column named": ["ip;x\n10.0.0.7;255.0.0.0", "ip;x\n10.0.0.7;back0", "ip;subnet\n10.0.0.7;10.0.0.0/24"],
-    "range": ["10.0.0.9-7", "10.0.0.7 - 12 printers", "2001:db8::9-12", "10.0.0.7-", "2001:db8::1-2001:db9::1",
-              "10.0.0.7 - 20 1st floor"],
-    "may belong": ["10.0.0.7 bis 9", "10.0.0.7 … 9", "10.0.0.7 .8 .9", "10.0.0.7 10.0.8", "10.0.0.7 @lan0 - 9",
-                   "10.0.0.7 ffffff00", "2001:db8::7 - ff", "2001:db8:: 7/64", "10.0.0.7 255,255,255,0",
-                   "10.0.0.7 255.255.255.O", "10.0.0.7 255. 255. 255. 0", "2001:db8::7 - 1ff", "10.0.0.7 t/m 9",
-                   "10.0.0.7 à 9", "10.0.0.7 -> 9"],
+    "range": [
+        "10.0.0.9-7",
+        "10.0.0.7 - 12 printers",
+        "2001:db8::9-12",
+        "10.0.0.7-",
+        "2001:db8::1-2001:db9::1",
+        "10.0.0.7 - 20 1st floor",
+    ],
+    "may belong": [
+        "10.0.0.7 bis 9",
+        "10.0.0.7 … 9",
+        "10.0.0.7 .8 .9",
+        "10.0.0.7 10.0.8",
+        "10.0.0.7 @lan0 - 9",
+        "10.0.0.7 ffffff00",
+        "2001:db8::7 - ff",
+        "2001:db8:: 7/64",
+        "10.0.0.7 255,255,255,0",
+        "10.0.0.7 255.255.255.O",
+        "10.0.0.7 255. 255. 255. 0",
+        "2001:db8::7 - 1ff",
+        "10.0.0.7 t/m 9",
+        "10.0.0.7 à 9",
+        "10.0.0.7 -> 9",
+    ],
     "after the comma": ["10.0.0.107,108", "10.0.0.7/24, 8, 9"],
     "leading zeros": ["10.0.0.010"],
     "broadcast": ["10.0.0.250-255/24"],
@@ -119,7 +195,10 @@ def test_a_first_line_that_matters_is_no_title(first: str) -> None:
 
 def test_a_router_names_its_interface() -> None:
     assert networks_edit.route("10.79.0.0/16", "10.0.0.254@LAN0", ports=PORTS) == {
-        "destination": "10.79.0.0/16", "via": "10.0.0.254", "port": "lan0"}
+        "destination": "10.79.0.0/16",
+        "via": "10.0.0.254",
+        "port": "lan0",
+    }
 
 
 def test_a_stray_quotation_mark_swallows_no_row() -> None:
@@ -138,15 +217,19 @@ def test_garbled_lists_raise_nothing_but_refusals() -> None:
     for _ in range(1000):
         one, other = draw.sample(samples, 2)
         with suppress(ChecksFailed):
-            read(one[: draw.randrange(len(one))] + draw.choice('"\0\r\t;/@²%:') + other[draw.randrange(len(other)):])
+            read(one[: draw.randrange(len(one))] + draw.choice('"\0\r\t;/@²%:') + other[draw.randrange(len(other)) :])
 
 
 def test_fields_read_the_same_and_drop_nothing() -> None:
     assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
     assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
     assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
-    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "takes no interface"),
-                        ("10.0.0.7/8", "without a prefix length"), ("10.0.0.7" + " " * 120 + "x", "longer than")):
+    for text, cause in (
+        ("10.0.0.7-8", "range"),
+        ("10.0.0.7@lan0", "takes no interface"),
+        ("10.0.0.7/8", "without a prefix length"),
+        ("10.0.0.7" + " " * 120 + "x", "longer than"),
+    ):
         with pytest.raises(ValueError, match=cause):
             fields.reference(text)
 
@@ -170,7 +253,13 @@ def test_times() -> None:
     } == {200}
     assert parsing.parse_time("1h 30min", "min") == 90 and parsing.stale_wait("5 min") == 300
     assert parsing.stale_wait("Never") is None
-    for text, unit, cause in (("2500ms", "s", "2 or 3"), ("1,000", "ms", "thousands"), ("5s", "", "whole number"),
-                              ("3 weeks", "s", "such as"), ("1h30", "s", "such as"), ("9" * 33, "s", "At most")):
+    for text, unit, cause in (
+        ("2500ms", "s", "2 or 3"),
+        ("1,000", "ms", "thousands"),
+        ("5s", "", "whole number"),
+        ("3 weeks", "s", "such as"),
+        ("1h30", "s", "such as"),
+        ("9" * 33, "s", "At most"),
+    ):
         with pytest.raises(ValueError, match=cause):
             parsing.parse_time(text, unit)

@@ -257,8 +257,12 @@ STEPS = st.lists(
 @settings(max_examples=300, deadline=None)
 @given(STEPS, st.booleans())
 @example(
-    [("propose", False, False, 2), ("propose", True, False, 2), ("sync", False, True, False),
-     ("propose", False, False, 2)],
+    [
+        ("propose", False, False, 2),
+        ("propose", True, False, 2),
+        ("sync", False, True, False),
+        ("propose", False, False, 2),
+    ],
     True,
 )
 def test_they_always_come_together_and_no_edit_is_dropped(steps: list[Any], a_leads: bool) -> None:

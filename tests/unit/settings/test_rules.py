@@ -71,11 +71,24 @@ def test_a_cluster_of_one_is_good() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "10.0.0.0/24", "10.0.0.255/24", "0.0.0.0/24", "0.1.2.3/8", "127.0.0.1/8", "224.0.0.5/24", "255.255.255.255/32",
-        "240.0.0.1/24", "10.0.0.5/0", "2001:db8::/64", "::/64", "::1/128", "ff02::1/64", "fe80::1/64",
-        "::ffff:10.0.0.5/120", "2001:db8::5%lan0/64",
+        "10.0.0.0/24",
+        "10.0.0.255/24",
+        "0.0.0.0/24",
+        "0.1.2.3/8",
+        "127.0.0.1/8",
+        "224.0.0.5/24",
+        "255.255.255.255/32",
+        "240.0.0.1/24",
+        "10.0.0.5/0",
+        "2001:db8::/64",
+        "::/64",
+        "::1/128",
+        "ff02::1/64",
+        "fe80::1/64",
+        "::ffff:10.0.0.5/120",
+        "2001:db8::5%lan0/64",
     ],
-)  # fmt: skip
+)
 def test_addresses_that_no_host_can_have(text: str) -> None:
     assert found(vip(text, off_subnet=True)).get("virtual_ips.0.address") == "address"
     end = replace(GOOD, links=(Link("sync", {A: LinkEnd("sync0", ip_interface(text))}),), nodes=GOOD.nodes[:1])
@@ -209,11 +222,16 @@ def test_longest_heartbeat_with_a_lease_that_fits() -> None:
 @pytest.mark.parametrize(
     ("text", "key"),
     [
-        ("10.0.0.100", "reference_is_own"), ("10.0.0.2", "reference_is_own"), ("10.8.0.2", "reference_is_own"),
-        ("192.0.2.1", "reference_off_link"), ("127.0.0.1", "address"), ("::", "address"), ("224.0.0.1", "address"),
+        ("10.0.0.100", "reference_is_own"),
+        ("10.0.0.2", "reference_is_own"),
+        ("10.8.0.2", "reference_is_own"),
+        ("192.0.2.1", "reference_off_link"),
+        ("127.0.0.1", "address"),
+        ("::", "address"),
+        ("224.0.0.1", "address"),
         ("2001:db8:5::1", "reference_off_link"),
     ],
-)  # fmt: skip
+)
 def test_references(text: str, key: str) -> None:
     settings = replace(GOOD, advanced=Advanced(references=(ip_address(text),)))
     assert found(settings) == {"advanced.references.0": key}

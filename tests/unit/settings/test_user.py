@@ -42,8 +42,15 @@ def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
     assert user_of(world.a, "maintenance", "Maintenance has begun") == "anna"
 
 
-@pytest.mark.parametrize(("given", "kept"), [
-    ("a" * 1000, "a" * 64), ("an\nna\x1b", "an na"), ("\ud800x", "x"), (None, ""), (["anna"], ""),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("given", "kept"),
+    [
+        ("a" * 1000, "a" * 64),
+        ("an\nna\x1b", "an na"),
+        ("\ud800x", "x"),
+        (None, ""),
+        (["anna"], ""),
+    ],
+)
 def test_a_name_is_one_bounded_line(given: object, kept: str) -> None:
     assert user.cleaned(given) == kept

@@ -48,14 +48,41 @@ def test_optional_keys_may_be_missing_and_unknown_keys_are_dropped():
     assert read(Reply, {"servers": [], "left_s": 3})["left_s"] == 3
 
 
-@pytest.mark.parametrize(("hint", "data"), [
-    (int, True), (int, 1.0), (int, "1"), (bool, 1), (str, None), (float, True), (float, float("nan")), (float, 2**1024),
-    (Text, "x" * 129), (Text, "\n"), (Text, ["x"]), (PortNumber, 0), (PortNumber, "80"), (PortNumber, True),
-    (Address, 1), (Address, "host"), (bytes, "xy"), (Literal["a"], ["a"]), (Annotated[str, matches("a")], "a\n"),
-    (list[str], "ab"), (list[str], {}), (tuple[str, int], ["a"]), (tuple[str, int], ["a", "b"]), (dict[str, int], []),
-    (dict[Text, int], {"\n": 1}), (Reply, {}), (Reply, None), (Server, {"address": None, "port": 1}),
-    (Server, {"address": None, "ports": [1, 2, 3]}),
-], ids=lambda value: f"{value!s:.20}")  # fmt: skip
+@pytest.mark.parametrize(
+    ("hint", "data"),
+    [
+        (int, True),
+        (int, 1.0),
+        (int, "1"),
+        (bool, 1),
+        (str, None),
+        (float, True),
+        (float, float("nan")),
+        (float, 2**1024),
+        (Text, "x" * 129),
+        (Text, "\n"),
+        (Text, ["x"]),
+        (PortNumber, 0),
+        (PortNumber, "80"),
+        (PortNumber, True),
+        (Address, 1),
+        (Address, "host"),
+        (bytes, "xy"),
+        (Literal["a"], ["a"]),
+        (Annotated[str, matches("a")], "a\n"),
+        (list[str], "ab"),
+        (list[str], {}),
+        (tuple[str, int], ["a"]),
+        (tuple[str, int], ["a", "b"]),
+        (dict[str, int], []),
+        (dict[Text, int], {"\n": 1}),
+        (Reply, {}),
+        (Reply, None),
+        (Server, {"address": None, "port": 1}),
+        (Server, {"address": None, "ports": [1, 2, 3]}),
+    ],
+    ids=lambda value: f"{value!s:.20}",
+)
 def test_data_of_another_type_or_out_of_bounds_is_refused(hint, data):
     with pytest.raises(ValueError):
         read(hint, data)

@@ -19,14 +19,41 @@ A, B = "a" * 32, "b" * 32
 NODES = (SimpleNamespace(node_id=A, name="gw-a"), SimpleNamespace(node_id=B, name="gw-b"))
 FOLLOWING = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
 COMPARED = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
-ROW = {"id": 1, "text": "voucher 1 created", "batch": "", "source_node": B, "term": 1, "end_lsn": "0/1",
-       "committed_at": "", "kept_at": "", "schema_name": "public", "table_name": "voucher", "operation": "insert",
-       "state": "kept", "note": "", "shortened": False, "key": {"id": "1"}, "new_row": {"id": None}, "old_row": None,
-       "label": "KX7-22Q"}
+ROW = {
+    "id": 1,
+    "text": "voucher 1 created",
+    "batch": "",
+    "source_node": B,
+    "term": 1,
+    "end_lsn": "0/1",
+    "committed_at": "",
+    "kept_at": "",
+    "schema_name": "public",
+    "table_name": "voucher",
+    "operation": "insert",
+    "state": "kept",
+    "note": "",
+    "shortened": False,
+    "key": {"id": "1"},
+    "new_row": {"id": None},
+    "old_row": None,
+    "label": "KX7-22Q",
+}
 
-ASIDE: dict[str, Any] = {"database": "hsmx", "sets": [{
-    "name": "hsmx_cluster_aside", "kept_at": "2030-05-06T07:08:09+00:00", "tables": 2, "rows": 52, "bytes": 32768,
-    "current": True, "listed": [{"table": "public.voucher", "copy": "public.voucher", "rows": 52, "bytes": 16384}]}]}
+ASIDE: dict[str, Any] = {
+    "database": "hsmx",
+    "sets": [
+        {
+            "name": "hsmx_cluster_aside",
+            "kept_at": "2030-05-06T07:08:09+00:00",
+            "tables": 2,
+            "rows": 52,
+            "bytes": 32768,
+            "current": True,
+            "listed": [{"table": "public.voucher", "copy": "public.voucher", "rows": 52, "bytes": 16384}],
+        }
+    ],
+}
 
 
 class Link:
@@ -50,21 +77,39 @@ class Link:
         if verb == "make" and self.conflict is not None:
             raise self.conflict
         return {
-            "look": {"quarantined": self.waiting, "kept_last": self.waiting, "following": FOLLOWING,
-                     "verify": {**COMPARED, "is": id(self)}},
-            "quarantine": {"rows": [], "total": self.waiting, "waiting": self.waiting, "after": None, "tables": [],
-                           "batches": [], "newest": self.waiting},
+            "look": {
+                "quarantined": self.waiting,
+                "kept_last": self.waiting,
+                "following": FOLLOWING,
+                "verify": {**COMPARED, "is": id(self)},
+            },
+            "quarantine": {
+                "rows": [],
+                "total": self.waiting,
+                "waiting": self.waiting,
+                "after": None,
+                "tables": [],
+                "batches": [],
+                "newest": self.waiting,
+            },
             "quarantine_row": {**ROW, "id": arguments.get("row_id")},
             "mark": {"marked": len(arguments.get("ids", ()))},
             "verify": {**COMPARED, "under_way": True},
             "quarantine_count": {"rows": self.waiting},
-            "quarantine_ids": {"ids": [one for one in range(1, self.waiting + 1) if one not in self.marked
-                                       and (verb != "quarantine_ids" or one > arguments["after"])]},
-            "make_some": {"made": arguments.get("ids", [])[:1], "unfit": [
-                {"id": one, "kind": "unique", "text": "no"} for one in arguments.get("ids", [])[1:]]},
+            "quarantine_ids": {
+                "ids": [
+                    one
+                    for one in range(1, self.waiting + 1)
+                    if one not in self.marked and (verb != "quarantine_ids" or one > arguments["after"])
+                ]
+            },
+            "make_some": {
+                "made": arguments.get("ids", [])[:1],
+                "unfit": [{"id": one, "kind": "unique", "text": "no"} for one in arguments.get("ids", [])[1:]],
+            },
             "aside": ASIDE,
             "drop_aside": ASIDE["sets"][0],
-        }.get(verb, {"made": True})  # fmt: skip
+        }.get(verb, {"made": True})
 
 
 SWEPT = BulkJob(BulkActions(Link(0).ask, lambda ids: {}, lambda state: None)).state()
@@ -104,9 +149,11 @@ class Two:
         settings = SimpleNamespace(nodes=NODES, peer_of=lambda own: NODES[1] if own == A else NODES[0])
         heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
         cluster: Any = SimpleNamespace(
-            node_id=node, heads=lambda: heads, role=lambda: "active" if node == active else "passive",
+            node_id=node,
+            heads=lambda: heads,
+            role=lambda: "active" if node == active else "passive",
             store=SimpleNamespace(record=lambda *words: self.events.append((node, *words))),
-        )  # fmt: skip
+        )
         link: Any = self.link[node]
         return DataAdmin(cluster, self.wire.end(node), link, lambda: link.ask("look"))
 
@@ -151,9 +198,7 @@ def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(
 
 
 @pytest.mark.parametrize("lies", [A, B])
-def test_discarding_of_many_is_recorded_where_they_lie(
-    two: Two, lies: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_discarding_of_many_is_recorded_where_they_lie(two: Two, lies: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
     two.link[lies].waiting = 3
     with two.link[lies].marking:
@@ -161,7 +206,8 @@ def test_discarding_of_many_is_recorded_where_they_lie(
     assert within(10, lambda: len(two.events) == 2)
     assert [words[1:4] for words in two.events] == [
         ("discarded", "info", "Started to discard quarantined changes: 3; table public.voucher"),
-        ("discarded", "info", "Quarantined changes discarded: 3; table public.voucher")]
+        ("discarded", "info", "Quarantined changes discarded: 3; table public.voucher"),
+    ]
     assert two.verbs[A].sweep_stop(lies)["done"] == 3
 
 
@@ -175,9 +221,16 @@ def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypa
     assert within(10, lambda: [words[1:4] for words in two.events[-1:]] == [failed])
 
 
-@pytest.mark.parametrize("answer", [{}, {"made": [9], "unfit": []}, {"made": ["1"], "unfit": []},
-                                    {"made": [], "unfit": [{"id": 9, "kind": "x", "text": ""}]},
-                                    {"made": [], "unfit": []}])
+@pytest.mark.parametrize(
+    "answer",
+    [
+        {},
+        {"made": [9], "unfit": []},
+        {"made": ["1"], "unfit": []},
+        {"made": [], "unfit": [{"id": 9, "kind": "x", "text": ""}]},
+        {"made": [], "unfit": []},
+    ],
+)
 def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
     two: Two, monkeypatch: pytest.MonkeyPatch, answer: Any
 ) -> None:
@@ -190,8 +243,14 @@ def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
 
 @pytest.mark.parametrize("lies", [A, B])
 def test_the_filter_reaches_the_worker_as_flat_arguments(two: Two, lies: str) -> None:
-    only = {"after": 3, "limit": 7, "table": "voucher", "state": "", "whole": True,
-            "batch": "01234567-89ab-cdef-0123-456789abcdef"}
+    only = {
+        "after": 3,
+        "limit": 7,
+        "table": "voucher",
+        "state": "",
+        "whole": True,
+        "batch": "01234567-89ab-cdef-0123-456789abcdef",
+    }
     two.verbs[A].quarantine(node=lies, **only)
     assert two.link[lies].asked == [("quarantine", {**only, "names": {A: "gw-a", B: "gw-b"}})]
 
@@ -203,12 +262,22 @@ def test_nothing_is_chosen_by_naming_nothing(two: Two) -> None:
 
 def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None:
     reasons = [{"kind": "unique", "rows": 2, "example": "voucher 7 has a value that another row has", "id": 7}]
-    state = {**SWEPT, "action": "reapply", "table": "public.voucher", "batch": "0123456789abcdef", "total": 9,
-             "done": 5, "unfit": 2, "stopped": True, "reasons": reasons}
+    state = {
+        **SWEPT,
+        "action": "reapply",
+        "table": "public.voucher",
+        "batch": "0123456789abcdef",
+        "total": 9,
+        "done": 5,
+        "unfit": 2,
+        "stopped": True,
+        "reasons": reasons,
+    }
     assert event(state)[2:] == (
         "Quarantined changes applied again: 5; table public.voucher; resync 01234567; still in quarantine because of "
         "conflicts: 2; the action was stopped",
-        ("Conflicts: 2, for example: voucher 7 has a value that another row has",))
+        ("Conflicts: 2, for example: voucher 7 has a value that another row has",),
+    )
 
 
 @pytest.mark.parametrize("lies", [A, B])
@@ -216,8 +285,15 @@ def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies
     assert two.verbs[A].aside(lies) == {**ASIDE, "node": lies}
     assert two.verbs[A].aside_delete("hsmx_cluster_aside", lies)["rows"] == 52
     assert two.done(lies) == ["aside", "drop_aside"]
-    assert two.events == [(lies, "aside_deleted", "info", "Archived data was deleted on this gateway (tables: 2, "
-                           "rows: 52)", ("schema hsmx_cluster_aside", "Archived on 2030-05-06T07:08:09+00:00"))]
+    assert two.events == [
+        (
+            lies,
+            "aside_deleted",
+            "info",
+            "Archived data was deleted on this gateway (tables: 2, rows: 52)",
+            ("schema hsmx_cluster_aside", "Archived on 2030-05-06T07:08:09+00:00"),
+        )
+    ]
 
 
 def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
@@ -231,8 +307,10 @@ def test_overwriting_says_which_row_was_seen(two: Two) -> None:
     assert two.verbs[A].reapply(7, True, B, "f" * 64) == {"made": True, "name": "voucher KX7-22Q"}
     (made,) = [arguments for verb, arguments in two.link[A].asked if verb == "make"]
     assert (made["overwrite"], made["seen"]) == (True, "f" * 64)
-    assert two.events[0][3:] == ("The quarantined change to voucher KX7-22Q was applied again on the active gateway",
-                                 ("The current row was overwritten",))
+    assert two.events[0][3:] == (
+        "The quarantined change to voucher KX7-22Q was applied again on the active gateway",
+        ("The current row was overwritten",),
+    )
 
 
 def test_another_gateway_than_the_two_is_refused(two: Two) -> None:
@@ -288,10 +366,23 @@ def test_what_a_hostile_gateway_asks_is_refused(two: Two, verb: str, told: dict[
     assert two.done(A) == []
 
 
-PAGE = {"rows": [ROW], "after": None, "total": 1, "waiting": 1, "tables": [{"table": "public.voucher", "rows": 1}],
-        "batches": [{"batch": "0" * 32, "kept_at": "", "rows": 1}], "newest": 1}
-TABLE = {"table": "public.voucher", "rows": 1, "equal": False, "differing": [["1"]], "unsettled": 0,
-         "incomplete": False}
+PAGE = {
+    "rows": [ROW],
+    "after": None,
+    "total": 1,
+    "waiting": 1,
+    "tables": [{"table": "public.voucher", "rows": 1}],
+    "batches": [{"batch": "0" * 32, "kept_at": "", "rows": 1}],
+    "newest": 1,
+}
+TABLE = {
+    "table": "public.voucher",
+    "rows": 1,
+    "equal": False,
+    "differing": [["1"]],
+    "unsettled": 0,
+    "incomplete": False,
+}
 RESULT = {"equal": False, "seconds": 0.5, "tables": [TABLE]}
 STEP = {"table": "x", "tables_done": 0, "tables": 1, "all_rows": 1, "all_expected": 2, "left_s": None}
 
@@ -302,33 +393,50 @@ def test_what_a_broken_gateway_answers_breaks_no_page(two: Two, whole: bool) -> 
 
     def told(verb: str, answer: Any) -> Any:
         handlers[verb] = lambda _sender, _told: answer
-        return {"data_quarantine": lambda: verbs.quarantine(node=B, whole=whole),
-                "data_row": lambda: verbs.quarantine_row(1, B), "data_look": verbs.verified,
-                "data_verify": verbs.verify,
-                "data_discard": lambda: verbs.discard([1], B), "data_swept": lambda: verbs.swept(B),
-                "data_value": lambda: verbs.quarantine_value(1, "key", "id", 0, B),
-                "data_aside": lambda: verbs.aside(B),
-                "data_aside_delete": lambda: verbs.aside_delete("x", B)}[verb]  # fmt: skip
+        return {
+            "data_quarantine": lambda: verbs.quarantine(node=B, whole=whole),
+            "data_row": lambda: verbs.quarantine_row(1, B),
+            "data_look": verbs.verified,
+            "data_verify": verbs.verify,
+            "data_discard": lambda: verbs.discard([1], B),
+            "data_swept": lambda: verbs.swept(B),
+            "data_value": lambda: verbs.quarantine_value(1, "key", "id", 0, B),
+            "data_aside": lambda: verbs.aside(B),
+            "data_aside_delete": lambda: verbs.aside_delete("x", B),
+        }[verb]
 
-    good = [("data_quarantine", PAGE), ("data_row", ROW), ("data_look", {"verify": {**COMPARED, "result": RESULT}}),
-            ("data_verify", {**COMPARED, "progress": STEP}), ("data_discard", {"discarded": 1}),
-            ("data_value", {"text": "x", "length": 5}), ("data_swept", SWEPT), ("data_aside", ASIDE),
-            ("data_aside_delete", ASIDE["sets"][0])]
+    good = [
+        ("data_quarantine", PAGE),
+        ("data_row", ROW),
+        ("data_look", {"verify": {**COMPARED, "result": RESULT}}),
+        ("data_verify", {**COMPARED, "progress": STEP}),
+        ("data_discard", {"discarded": 1}),
+        ("data_value", {"text": "x", "length": 5}),
+        ("data_swept", SWEPT),
+        ("data_aside", ASIDE),
+        ("data_aside_delete", ASIDE["sets"][0]),
+    ]
     for verb, answer in good:
         assert told(verb, answer)()
     bad: list[tuple[str, Any]] = [(verb, answer) for verb, _good in good for answer in ({}, {"rows": 5})]
     bad += [("data_row", {**ROW, name: value}) for name in ROW for value in ([1], 1.5, {"id": 5})]
-    bad += [("data_quarantine", {**PAGE, "rows": [{**ROW, "new_row": {"id": 7}}]}),
-            ("data_quarantine", {**PAGE, "after": "1"}),
-            ("data_swept", {**SWEPT, "reasons": ["x"]}), ("data_swept", {**SWEPT, "left_s": "soon"}),
-            ("data_aside", {**ASIDE, "sets": [5]}),
-            ("data_aside_delete", {**ASIDE["sets"][0], "listed": [{"table": 5}]}),
-            ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{}]}}}),
-            ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{**TABLE, "differing": [5]}]}}}),
-            ("data_look", {"verify": {**COMPARED, "progress": {**STEP, "left_s": "soon"}}})]  # fmt: skip
+    bad += [
+        ("data_quarantine", {**PAGE, "rows": [{**ROW, "new_row": {"id": 7}}]}),
+        ("data_quarantine", {**PAGE, "after": "1"}),
+        ("data_swept", {**SWEPT, "reasons": ["x"]}),
+        ("data_swept", {**SWEPT, "left_s": "soon"}),
+        ("data_aside", {**ASIDE, "sets": [5]}),
+        ("data_aside_delete", {**ASIDE["sets"][0], "listed": [{"table": 5}]}),
+        ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{}]}}}),
+        ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{**TABLE, "differing": [5]}]}}}),
+        ("data_look", {"verify": {**COMPARED, "progress": {**STEP, "left_s": "soon"}}}),
+    ]
     if not whole:
-        bad += [("data_quarantine", {**PAGE, "tables": [1]}), ("data_quarantine", {**PAGE, "waiting": None}),
-                ("data_quarantine", {**PAGE, "batches": [{"batch": 1}]})]  # fmt: skip
+        bad += [
+            ("data_quarantine", {**PAGE, "tables": [1]}),
+            ("data_quarantine", {**PAGE, "waiting": None}),
+            ("data_quarantine", {**PAGE, "batches": [{"batch": 1}]}),
+        ]
     for verb, answer in bad:
         with pytest.raises(RequestRefused, match="cannot be read"):
             told(verb, answer)()
