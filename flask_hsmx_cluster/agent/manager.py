@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..readiness import Proof
 from .scheduler import Periodic
 from .workers import WorkerProcess
 
@@ -24,7 +25,7 @@ DORMANT_S = 60.0
 
 
 class Manager:
-    """The agent runs the jobs of each manager and shows its alarms."""
+    """The agent runs the jobs of each manager and shows its alarms and proofs."""
 
     @cached_property
     def registry(self) -> AlarmRegistry:
@@ -38,6 +39,14 @@ class Manager:
     def alarms(self) -> Iterable[Alarm]:
         """Return the alarm conditions that hold now."""
         return self.registry.raised()
+
+    def proofs(self) -> Iterable[Proof]:
+        """Return what this gateway last observed of each part that a failover depends on. It never waits.
+
+        The passive gateway proves its own parts. Either gateway may prove what flows between the two. A fault that
+        only the active gateway has is an alarm, because a failover would cure it.
+        """
+        return ()
 
     def update_alarms(self) -> None:
         self.registry.update(self.alarms(), boot_time_s())
