@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlsplit
@@ -20,6 +21,7 @@ from .config import Config, ConfigVars, FirmwareVersion
 from .control import ControlClient
 from .entry_point import command_for
 from .errors import ConfigError
+from .event_feed import EventFeed
 from .firewall.check import check, stated
 from .firewall.rules import Peer, Service, Use
 from .hooks import CheckFunction, HookFunction, Registered, Step
@@ -127,22 +129,17 @@ class _State:
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 
+    @cached_property
+    def event_feed(self) -> EventFeed:
+        return EventFeed(self.client, EVENTS_AT_ONCE)
+
     def send_events(self, after: int | None) -> int:
         """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
-        if after is None:
-            newest = self.client.call("events", limit=1)["events"]
-            return int(newest[0]["id"]) if newest else 0
-        found: list[dict[str, Any]] = []
-        before = None
-        while page := self.client.call("events", limit=EVENTS_AT_ONCE, before=before)["events"]:
-            found += [event for event in page if event["id"] > after]
-            before = page[-1]["id"]
-            if before <= after + 1:
-                break
+        events, cursor = self.event_feed.read(after)
         app = current_app._get_current_object()  # type: ignore[attr-defined]
-        for event in reversed(found):
+        for event in events:
             signals.send_event(app, event)
-        return int(found[0]["id"]) if found else after
+        return cursor
 
 
 class HSMXCluster:

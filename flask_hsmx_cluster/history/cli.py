@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from ..cli.base import Command, call, cluster, command, int_range, print_json, say
-from ..errors import AgentUnavailable, RequestRefused, cause_of
+from ..errors import ClusterError, RequestRefused, cause_of
 from ..extension import state
 from ..linux import file_io
 from ..signals import event_recorded
@@ -56,7 +56,7 @@ def watch(after: int | None, once: bool) -> None:
         while True:
             try:
                 after = state().send_events(after)
-            except AgentUnavailable:
+            except ClusterError:  # the agent restarts, or waits for the repair of its store
                 if once:
                     raise
             if once:
