@@ -466,3 +466,10 @@ REVISION_ORIGINS = Table(
 )
 #: The latest revisions that were saved on trial, as JSON; at most two.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))
+#: How often each gateway of this cluster has taken over.
+TAKEOVERS = Table(
+    "takeovers",
+    MetaData(),
+    Column("node_id", String, primary_key=True),
+    Column("count", Integer, nullable=False),
+)

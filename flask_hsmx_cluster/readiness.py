@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Annotated, Literal
 
+from .sentence import Sentence
+from .values import Json, between
+
+State = Literal["proven", "failed", "unknown"]
 #: An observation counts for this long, unless its part states another age, s.
 MAX_AGE_S = 30.0
 
@@ -26,3 +32,52 @@ class Proof:
     text: str = ""
     observed_at: float | None = None
     max_age_s: float = MAX_AGE_S
+
+    def evaluate(self, gateway: str, now: float) -> Evidence:
+        """Return the proof's state at a boot time, as this gateway reports it."""
+        age_s = None if self.observed_at is None else round(max(0.0, now - self.observed_at), 1)
+        if age_s is None or age_s > self.max_age_s:
+            text = Sentence("%(subject)s: no recent observation.", subject=self.subject)
+            return Evidence(self.key, gateway, self.subject, "unknown", text, age_s)
+        return Evidence(self.key, gateway, self.subject, "proven" if self.holds else "failed", self.text, age_s)
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """One line of the list: a proof with its state.
+
+    :param gateway: the name of the gateway that observed it; empty for what both know from their heartbeats.
+    :param age_s: time since the observation; None if there has been none.
+    """
+
+    key: str
+    gateway: str
+    subject: str
+    state: State
+    text: str
+    age_s: Annotated[float, between(0, 1e10)] | None
+
+    def reason(self) -> str:
+        """Return the text with the name of the gateway that it speaks of."""
+        return Sentence("%(name)s: %(fault)s", name=self.gateway, fault=self.text) if self.gateway else self.text
+
+
+@dataclass(frozen=True)
+class Readiness:
+    """The answer to "Would a failover work now?". It is yes only if every line is proven."""
+
+    evidence: Sequence[Evidence]
+
+    @property
+    def ready(self) -> bool:
+        return all(line.state == "proven" for line in self.evidence)
+
+    def reasons(self) -> list[str]:
+        """Return why a failover would not work: what has failed, then what is unknown."""
+        lines = [line for state in ("failed", "unknown") for line in self.evidence if line.state == state]
+        return list(dict.fromkeys(line.reason() for line in lines))
+
+    def as_dict(self) -> Json:
+        """Return the key ``readiness`` of the status."""
+        proofs = [dict(vars(line)) for line in self.evidence]
+        return {"ready": self.ready, "reasons": self.reasons(), "proofs": proofs}

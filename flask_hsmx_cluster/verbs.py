@@ -27,6 +27,8 @@ MAX_LINE = 1024 * 1024
 MAX_MAINTENANCE_S = 24 * 3600
 #: Most rows of quarantine in one answer.
 MAX_ROWS = 200
+#: How long a caller waits for a failover on request, s. The failover first waits for proofs and for data.
+FAILOVER_TIMEOUT_S = 28
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +114,11 @@ def ref(name: str) -> Schema:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
+def forced(force: bool) -> dict[str, bool]:
+    """Return the argument ``force`` only if it is set: an agent that still runs 0.2.0 refuses it."""
+    return {"force": True} if force else {}
+
+
 BOOLEAN = Argument(bool, {"type": "boolean"})
 _SETTINGS = Argument(dict, ref("Settings"))
 _ENDS = Argument(dict, {"type": "object", "description": "By kind of link.", "additionalProperties": ref("LinkEnd")})
@@ -143,6 +150,7 @@ _HOW_TO_SAVE = {
     "confirm_within_s": CONFIRM_TIME,
     "dry_run": BOOLEAN.optional(description="Save nothing; answer with the differences."),
 }
+_FORCE = BOOLEAN.optional(description="Fail over although the cluster is not ready.")
 _SAVED = ("settings_saved", "revision")
 VIEW, ADMINISTER = False, True
 
@@ -300,17 +308,25 @@ VERBS: dict[str, Verb] = {
         ),
         Verb("repair", ADMINISTER),
         # Role
-        Verb("failover", ADMINISTER, 20, "POST failover", "Fail over", signal=("failover_requested", "to", "took_ms")),
+        Verb(
+            "failover",
+            ADMINISTER,
+            FAILOVER_TIMEOUT_S,
+            "POST failover",
+            "Fail over",
+            {"force": _FORCE},
+            signal=("failover_requested", "to", "took_ms"),
+        ),
         Verb(
             "take_over", ADMINISTER, 5, "POST take-over", "Take over from a gateway that is silent", {"by": _OPERATOR}
         ),
         Verb(
             "maintenance",
             ADMINISTER,
-            20,
+            FAILOVER_TIMEOUT_S,
             "POST maintenance",
             "Switch maintenance on or off",
-            {"on": BOOLEAN, "duration_s": MAINTENANCE_TIME},
+            {"on": BOOLEAN, "duration_s": MAINTENANCE_TIME, "force": _FORCE},
         ),
         Verb(
             "restart",

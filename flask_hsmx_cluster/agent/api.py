@@ -20,6 +20,7 @@ from ..settings import rules as settings_rules
 from ..settings.model import from_dict, to_dict
 from ..settings.revisions import Heads
 from ..settings.sync import filled
+from ..verbs import FAILOVER_TIMEOUT_S
 from .cluster import new_key
 from .status import AgentStatus
 
@@ -186,19 +187,35 @@ class AgentAPI(AgentStatus, DataVerbs):
     def replace(self) -> dict[str, Any]:
         return self._leaving.replace()
 
-    def failover(self) -> dict[str, Any]:
+    def failover(self, force: bool = False) -> dict[str, Any]:
         heads = self._cluster.require_heads()
         if self._cluster.role() == "active":
-            self._rpc.announce("failover")
-            return self._hand_over()
+            return self._fail_over(force, announce=True)
         if not self._cluster.has_peer(heads):
             raise RequestRefused(
                 Sentence("There is no other gateway in the cluster."), Sentence("Let it join with a pairing code.")
             )
         self._store.attribution.expect("failover")
-        return self._rpc.ask("failover", timeout_s=18.0, repeatable=False)
+        return self._rpc.ask("failover", timeout_s=FAILOVER_TIMEOUT_S - 2, repeatable=False, force=force)
+
+    def _fail_over(self, force: bool, announce: bool = False) -> dict[str, Any]:
+        """Fail over on an operator's request.
+
+        :param announce: the other gateway does not know the operator's name yet.
+        """
+        self._require_ready(force)
+        if announce:
+            self._rpc.announce("failover")
+        self._warm_up()
+        return self._request("failover")
+
+    def _require_ready(self, force: bool) -> None:
+        self._demand_same_settings()
+        self._renewal.demand_safe()
+        self._readiness.require_ready(force)
 
     def _hand_over(self) -> dict[str, Any]:
+        """Fail over as a step of leaving or of a rehearsal, which have their own checks."""
         self._demand_same_settings()
         self._renewal.demand_safe()
         self._warm_up()
@@ -236,12 +253,11 @@ class AgentAPI(AgentStatus, DataVerbs):
         self._leave()
         return result
 
-    def maintenance(self, on: bool, duration_s: int = 3600) -> dict[str, Any]:
+    def maintenance(self, on: bool, duration_s: int = 3600, force: bool = False) -> dict[str, Any]:
         self._cluster.require_heads()
         if on:
             if self._cluster.role() == "active":
-                self._demand_same_settings()
-                self._renewal.demand_safe()
+                self._require_ready(force)
                 self._rpc.announce("failover")
             self._warm_up()
         result = self._request("maintenance", on=on, duration_s=duration_s)

@@ -32,6 +32,7 @@ from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
 from ..settings import trial
+from . import readiness, state_disk
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
@@ -46,6 +47,8 @@ from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesPr
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
+#: These jobs must run while the others hang on a link or a database.
+URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB)
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
@@ -195,7 +198,7 @@ def run(config: AgentConfig) -> None:
 
     def start_jobs(found: Periodic) -> None:
         for name, (period_s, work) in found.items():
-            jobs.every(name, period_s, work, apart=name == trial.JOB)  # others may hang on a link that it must restore
+            jobs.every(name, period_s, work, apart=name in URGENT_JOBS)
 
     service.when_shared(lambda: start_jobs(service.data_jobs()))
     start_jobs(service.periodic_jobs())

@@ -8,6 +8,7 @@ from typing import Any
 
 from ..alarms import Alarm, next_step
 from ..errors import ClusterError, Replaced
+from ..heartbeat.proofs import no_peer
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from ..settings.manager import RETRIED
@@ -38,14 +39,15 @@ class AgentStatus(Agent):
         not_in_force = self._not_in_force(snapshot["node"]["role"], heads)
         if not_in_force is not None:
             self._say_not_in_force(snapshot, not_in_force)
-        self._say_unfit(snapshot)
+        readiness = self._readiness.watch(snapshot)
         if self._services:
             snapshot["node"]["health"] += self._services.health()
         counters = snapshot["counters"]
         for refusal, count in self._rpc.refused.items():
             counters[f"peer_refused_{refusal.value}"] = count
         status = {
-            **snapshot,
+            **{key: value for key, value in snapshot.items() if key not in ("pair_proofs", "proofs")},
+            "readiness": readiness.as_dict(),
             "active": self._active.status(snapshot["node"], snapshot["peer"]),
             "cluster": None if heads is None else self._cluster_status(heads),
             "alarms": snapshot["alarms"] + self._alarms(heads, not_in_force),
@@ -63,14 +65,17 @@ class AgentStatus(Agent):
 
     def situation(self) -> dict[str, Any]:
         """Return node, peer, readiness and alarms for notifications. It reads no database and copies little."""
-        seen, heads = self._heartbeat.snapshot(), self._cluster.heads()
-        found = {key: seen[key] for key in ("node", "peer", "readiness")}
-        not_in_force = self._not_in_force(seen["node"]["role"], heads)
+        snapshot = self._heartbeat.snapshot()
+        heads = self._cluster.heads()
+        not_in_force = self._not_in_force(snapshot["node"]["role"], heads)
         if not_in_force is not None:
-            found["node"] = {**seen["node"]}
-            self._say_not_in_force(found, not_in_force)
-        self._say_unfit(found)
-        return {**found, "alarms": seen["alarms"] + self._alarms(heads, not_in_force)}
+            self._say_not_in_force(snapshot, not_in_force)
+        return {
+            "node": snapshot["node"],
+            "peer": snapshot["peer"],
+            "readiness": self._readiness.evaluate(snapshot).as_dict(),
+            "alarms": snapshot["alarms"] + self._alarms(heads, not_in_force),
+        }
 
     def _data_status(self, fast: dict[str, Any]) -> dict[str, Any]:
         slow = self._data.status() if self._data else {}
@@ -82,6 +87,7 @@ class AgentStatus(Agent):
             "revision": heads.applied.number,
             "pending": self._revisions.pending(heads),
             "conflict": heads.conflict is not None,
+            "takeovers": sum(self._store.takeovers.counts().values()),
             **self._settings.trials.status(),
         }
 
@@ -102,13 +108,7 @@ class AgentStatus(Agent):
             "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
         }
         reason = Sentence("The cluster settings are not in force on this gateway.")
-        snapshot["readiness"] = {"ready": False, "reasons": [reason]}
-
-    def _say_unfit(self, snapshot: dict[str, Any]) -> None:
-        """Report differing settings as not ready. The heartbeat loop knows only the local settings."""
-        if self._revisions.unfit or self._revisions.undelivered:
-            reasons = [*snapshot["readiness"]["reasons"], Sentence("The two gateways have different settings.")]
-            snapshot["readiness"] = {"ready": False, "reasons": reasons}
+        snapshot["pair_proofs"] = [no_peer(reason, now)]
 
     def _all_alarms(self) -> list[dict[str, Any]]:
         heads = self._cluster.heads()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ..alarms import AlarmRegistry
@@ -28,11 +28,12 @@ from ..peer.path_mtu import PathMtu
 from ..peer.rpc import PeerRPC
 from ..pppoe.manager import PPPOE_JOB, PPPoEManager
 from ..preflight.runner import LocalPreflight
+from ..readiness import Proof
 from ..rehearsal.manager import RehearsalManager
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..services.conntrack_monitor import ConntrackMonitor
 from ..services.manager import LOOK_JOB, SET_UP_JOB, ServicesManager
 from ..settings.manager import SettingsManager
@@ -44,7 +45,9 @@ from .cluster import Cluster
 from .config import AgentConfig
 from .event_log import AlarmLog
 from .manager import DORMANT_S, Manager
+from .readiness import ReadinessManager
 from .scheduler import Periodic
+from .state_disk import StateDiskManager
 from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess, ServicesProcess
 
@@ -124,7 +127,10 @@ class Agent(ABC):
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
         self._interfaces = InterfaceManager(self._cluster)
+        self._readiness = ReadinessManager(self._cluster, self._rpc, self._own_proofs, soon)
         managers = (
+            StateDiskManager(self._cluster),
+            self._readiness,
             self._data_admin,
             self._settings,
             self._interfaces,
@@ -148,7 +154,7 @@ class Agent(ABC):
         self._started_at = boot_time_s()
         self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
         self._rpc.handle("hello", lambda _sender, _arguments: {})
-        self._rpc.handle("failover", lambda _sender, _arguments: self._hand_over())
+        self._rpc.handle("failover", lambda _sender, arguments: self._fail_over(arguments.get("force") is True))
 
     @abstractmethod
     def status(self) -> dict[str, Any]: ...
@@ -164,6 +170,9 @@ class Agent(ABC):
 
     @abstractmethod
     def _hand_over(self) -> dict[str, Any]: ...
+
+    @abstractmethod
+    def _fail_over(self, force: bool) -> dict[str, Any]: ...
 
     # -- start and jobs ---------------------------------------------------------------------------------------
 
@@ -272,6 +281,13 @@ class Agent(ABC):
         if self._data is not None:
             self._data.when_shared(call)
 
+    def _own_proofs(self) -> Iterator[Proof]:
+        if self._revisions.unfit or self._revisions.undelivered:
+            text = Sentence("The two gateways have different settings.")
+            yield Proof("settings", Sentence("Settings"), False, text, boot_time_s())
+        for manager in self._managers:
+            yield from manager.proofs()
+
     def _housekeep(self) -> None:
         self._creator.expire()
         if self._maintenance_left_s() <= 0 and self._store.maintenance_until() is not None:
@@ -287,10 +303,14 @@ class Agent(ABC):
         return heads is not None and bool(heads.applied.settings.advanced.preferred)
 
     def _look_at_preference(self) -> str:
-        """Block the failback during a renewal, whose steps decide which gateway is active."""
+        """Block the failback while a failover would not work, and during a renewal, whose steps move the role."""
         if not self._has_preferred():
             return "no gateway is preferred"
-        why = Sentence("a renewal or an upgrade is under way") if self._renewal.under_way() else ""
+        why = ""
+        if self._renewal.under_way():
+            why = Sentence("a renewal or an upgrade is under way")
+        elif not (readiness := self._readiness.watch(self._heartbeat.snapshot())).ready:
+            why = Sentence("a failover is not proven to work (%(reasons)s)", reasons=joined(readiness.reasons()))
         self._heartbeat.block_return(why)
         return why or "a failback is allowed"
 

@@ -25,6 +25,7 @@ from ..settings import model as settings
 from ..text import status as words
 from ..values import Json
 from ..verbs import Argument
+from . import nagios
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 #: Read limit for a password, characters; longer than any valid one.
@@ -93,6 +94,8 @@ class Command(click.Command):
         try:
             return super().invoke(ctx)
         except ClusterError as error:
+            if ctx.params.get("nagios_check"):
+                nagios.report(nagios.Level.UNKNOWN, f"{error.message} {error.remedy}")
             if ctx.params.get("as_json"):
                 print_json({"error": error.as_dict()})
             complain(error)

@@ -21,7 +21,8 @@ from ..settings import model as settings
 from ..text import promise as text_promise
 from ..text import status as words
 from ..values import Json
-from ..verbs import MAINTENANCE_TIME
+from ..verbs import MAINTENANCE_TIME, forced
+from . import nagios
 from .base import Time, Typed, call, checked, command, ends, int_range, login_name, print_finding, print_json, say
 
 # ---- forming ----
@@ -191,9 +192,17 @@ def preflight(as_json: bool) -> None:
 
 
 @command
-def status(as_json: bool) -> None:
+@click.option(
+    "--check",
+    "nagios_check",
+    is_flag=True,
+    help="Print one line and exit as a Nagios plugin does: 0 OK, 1 warning, 2 critical, 3 unknown.",
+)
+def status(nagios_check: bool, as_json: bool) -> None:
     """Show which gateway is active, and any alarms."""
     found = call("status")
+    if nagios_check:
+        nagios.report(*nagios.judge(found))
     if as_json:
         return print_json(found)
     say(f"{words.headline(found)}.")
@@ -265,10 +274,17 @@ def coverage(as_json: bool) -> None:
 # ---- actions ----
 
 
+_force = click.option("--force", is_flag=True, help="Fail over although the cluster is not ready.")
+
+
 @command
-def failover(as_json: bool) -> None:
-    """Fail over to the passive gateway."""
-    answer = call("failover")
+@_force
+def failover(force: bool, as_json: bool) -> None:
+    """Fail over to the passive gateway.
+
+    It is refused while `flask cluster status` says that a failover would not work.
+    """
+    answer = call("failover", **forced(force))
     if as_json:
         return print_json(answer)
     say(words.failed_over(answer))
@@ -305,12 +321,16 @@ def take_over(by: str, yes: bool, as_json: bool) -> None:
     show_default=True,
     help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema),
 )
-def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
+@_force
+def maintenance(switch: str, duration_s: int, force: bool, as_json: bool) -> None:
     """Switch maintenance on or off.
 
     A gateway in maintenance does not take over. If it is active, it fails over first.
     """
-    answer = call("maintenance", on=True, duration_s=duration_s) if switch == "on" else call("maintenance", on=False)
+    if switch == "on":
+        answer = call("maintenance", on=True, duration_s=duration_s, **forced(force))
+    else:
+        answer = call("maintenance", on=False)
     if as_json:
         return print_json(answer)
     say(f"Maintenance is on for {words.duration(answer['left_s'])}." if answer["on"] else "Maintenance is off.")

@@ -13,7 +13,7 @@ class HeartbeatService(Protocol):
     """Any thread may call any method. It may block the caller, never the heartbeat."""
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, readiness, data, counters."""
+        """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, pair_proofs, data, counters."""
 
     @property
     def role(self) -> str:

@@ -425,6 +425,8 @@ class NodeRuntime:
         self.services.go(ACTIVE, self.core.why, effect.term, effect.released)
         self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
         self._record_outage(announced_at, effect.released)
+        if self.core.plan.peer and effect.term != self.core.start.adopt:
+            self.writer.do(lambda: self.writer.store.count_takeover())
 
     def _record_outage(self, announced_at: float, released: bool) -> None:
         """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""

@@ -1,4 +1,4 @@
-"""The heartbeat's part of the status: state, alarms and readiness for a failover."""
+"""The heartbeat's part of the status: its state and its alarms."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, Ca
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from .datagram import DropReason
+from .proofs import no_peer, pair_proofs
 
 if TYPE_CHECKING:
     from .data_freshness import DataFreshness
@@ -326,7 +327,7 @@ def snapshot(
             "virtual_ips": [],
             "router_advertisements": [],
             "alarms": [],
-            "readiness": {"ready": False, "reasons": [NO_CLUSTER]},
+            "pair_proofs": [no_peer(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
                 "synchronous": False,
@@ -355,7 +356,7 @@ def snapshot(
         "virtual_ips": [_virtual_ip(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
         "router_advertisements": runtime.advertiser.as_dicts(now),
         "alarms": registry.as_dicts(now),
-        "readiness": _readiness(core, now),
+        "pair_proofs": list(pair_proofs(core, now)),
         "preference": _preference(core),
         "data": _data(runtime, now, known),
         "arbiter": core.arbiter.word.name.lower() if core.arbiter.word is not None else None,
@@ -503,34 +504,3 @@ def _preference(core: Core) -> dict[str, Any] | None:
         "left_s": None if left_s is None else round(left_s),
         "why": preference.why_not() if preference.counts() else "",
     }
-
-
-def _readiness(core: Core, now: float) -> dict[str, Any]:
-    """Return whether a failover would work now."""
-    reasons: list[str] = []
-    peer = core.plan.peer_name
-    if not core.plan.peer:
-        reasons.append(Sentence("There is no other gateway in the cluster yet."))
-    elif core.peer is None or core.peer_at is None or now - core.peer_at > core.plan.timing.path_down_s:
-        reasons.append(Sentence("%(peer)s is unreachable.", peer=peer))
-    else:
-        active = core.role is Role.ACTIVE
-        if core.peer.maintenance or core.maintenance:
-            reasons.append(Sentence("One gateway is in maintenance."))
-        if core.peer.listening or core.phase is Phase.LISTENING:
-            reasons.append(Sentence("One gateway is still in its start-up delay."))
-        if causes := core.peer.causes if active else frozenset(core.health.causes):
-            faults = tables.in_words(causes, core.plan)
-            reasons.append(
-                Sentence("%(peer)s is not healthy: %(faults)s.", peer=peer, faults=faults)
-                if active
-                else Sentence("This gateway is not healthy: %(faults)s.", faults=faults)
-            )
-        if core.clone_near():
-            reasons.append(Sentence("Another machine uses this gateway's identity."))
-        if core.role is core.peer.role:
-            reasons.append(Sentence("The roles are not settled."))
-        waits = core.plan.data and core.plan.synchronous
-        if waits and not (core.data.synchronous if active else core.peer_synchronous):
-            reasons.append(Sentence("Writes are not confirmed by both gateways at present."))
-    return {"ready": not reasons, "reasons": reasons}

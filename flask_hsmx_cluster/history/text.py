@@ -273,6 +273,7 @@ _ALARMS = {
     "clone": Sentence("cloned gateway"),
     "reference": Sentence("reference addresses"),
     "disk": Sentence("disk nearly full"),
+    "state_disk": Sentence("disk not writable"),
     "database": Sentence("database"),
     "hold": Sentence("no heartbeats"),
     "refused": Sentence("addresses rejected by the kernel"),

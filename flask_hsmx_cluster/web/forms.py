@@ -358,7 +358,13 @@ class ActionForm(BaseForm):
     """A button."""
 
 
-class MaintenanceForm(BaseForm):
+class FailoverForm(BaseForm):
+    """Fail over; with ``force``, even if the cluster is not ready."""
+
+    force = BooleanField()
+
+
+class MaintenanceForm(FailoverForm):
     """Switch maintenance on for a while, or off."""
 
     on = HiddenField(default="1")

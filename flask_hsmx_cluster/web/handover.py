@@ -42,7 +42,8 @@ def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = Fal
         # A browser repeats a request whose connection was reset. That must not undo the action.
         if serving is not None and serving["id"] != former and not (of_gateway and status["node"]["id"] == former):
             return redirect(next_page, 303)
-        if "watched" not in request.form and status["readiness"]["ready"] and _is_through_virtual_ip(status):
+        will_move = status["readiness"]["ready"] or "force" in request.form
+        if "watched" not in request.form and will_move and _is_through_virtual_ip(status):
             return _answer_first(act, status, next_page)
     show_message(act())
     return redirect(next_page, 303)

@@ -1,6 +1,6 @@
-"""``/metrics`` in Prometheus's text format 0.0.4, ``/health`` and ``/role``.
+"""``/metrics`` in Prometheus's text format 0.0.4, ``/health``, ``/ready`` and ``/role``.
 
-Monitors have no session: they send the configured token, unless the host has made health and role public.
+Monitors have no session: they send the configured token, unless the host has made all but the metrics public.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _PREFIX = "hsmx_cluster_"
 _ROLES = ("active", "passive", "standalone")
 Sample = tuple[dict[str, Any], float | int | None]
 _PLAIN = "text/plain; charset=utf-8"
-#: Cache time of health and role, s. These endpoints may be public, and a flood of requests
+#: Cache time of the status, s. These endpoints may be public, and a flood of requests
 #: must not lock out the operator.
 FRESH_S = 0.5
 _CACHE_KEY = "hsmx_cluster_monitor"
@@ -57,10 +57,19 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
     yield (
         "takeovers_total",
         "counter",
-        "Take-overs in this cluster so far, by either gateway (the term).",
-        [({}, node["term"])],
+        "Takeovers in this cluster so far, by either gateway.",
+        [({}, (status["cluster"] or {"takeovers": 0}).get("takeovers"))],
     )
     yield "ready", "gauge", "Whether a failover would work now.", [({}, int(status["readiness"]["ready"]))]
+    yield (
+        "proven",
+        "gauge",
+        "Whether a part that a failover depends on was recently seen working.",
+        [
+            ({"key": proof["key"], "gateway": proof["gateway"]}, int(proof["state"] == "proven"))
+            for proof in status["readiness"].get("proofs", ())
+        ],
+    )
     yield (
         "maintenance",
         "gauge",
@@ -258,6 +267,7 @@ def register(blueprint: Blueprint) -> None:
     """Add the endpoints."""
     blueprint.add_url_rule("/metrics", view_func=metrics)
     blueprint.add_url_rule("/health", view_func=health)
+    blueprint.add_url_rule("/ready", view_func=ready)
     blueprint.add_url_rule("/role", view_func=role)
 
 
@@ -285,9 +295,10 @@ def metrics() -> Response:
 @monitored(_is_public)
 def health() -> Response:
     """Return 200 if this gateway's agent runs, and the gateway does what its role asks of it; else 503."""
-    node = _node()
-    if node is None:
+    status = _cached_status()
+    if status is None:
         return _answer(503, "unhealthy", healthy=False, why="the agent does not answer")
+    node = status["node"]
     why = "the cluster settings are not in force" if node["phase"] == "out_of_force" else ""
     if node["health"]:
         why = "; ".join(str(problem["text"]) for problem in node["health"])
@@ -295,26 +306,40 @@ def health() -> Response:
 
 
 @monitored(_is_public)
+def ready() -> Response:
+    """Return 200 if a failover would work now; else 503 with the parts that are not proven."""
+    status = _cached_status()
+    if status is None:
+        return _answer(503, "not ready", ready=False, why="the agent does not answer")
+    readiness = status["readiness"]
+    if readiness["ready"]:
+        return _answer(200, "ready", ready=True, why="")
+    # Only keys: the reasons name paths and addresses, and this answer may be public.
+    keys = dict.fromkeys(proof["key"] for proof in readiness.get("proofs", ()) if proof["state"] != "proven")
+    return _answer(503, "not ready", ready=False, why=", ".join(keys))
+
+
+@monitored(_is_public)
 def role() -> Response:
     """Return 200 on the active gateway, and 503 on any other."""
-    node = _node()
-    found = "unknown" if node is None else str(node["role"])
-    return _answer(200 if found == "active" else 503, found, role=found)
+    status = _cached_status()
+    name = "unknown" if status is None else str(status["node"]["role"])
+    return _answer(200 if name == "active" else 503, name, role=name)
 
 
-def _node() -> dict[str, Any] | None:
-    """Return the cached ``node`` part of the status; None without an agent."""
-    kept = current_app.extensions
+def _cached_status() -> dict[str, Any] | None:
+    """Return the status; None without an agent."""
+    extensions = current_app.extensions
+    status: dict[str, Any] | None
     with _cache_lock:
-        at, node = kept.get(_CACHE_KEY, (float("-inf"), None))
-        if time.monotonic() - at >= FRESH_S:
+        fetched_at, status = extensions.get(_CACHE_KEY, (float("-inf"), None))
+        if time.monotonic() - fetched_at >= FRESH_S:
             try:
-                node = state().call("status")["node"]
+                status = state().call("status")
             except ClusterError:
-                node = None
-            kept[_CACHE_KEY] = time.monotonic(), node
-        found: dict[str, Any] | None = node
-        return found
+                status = None
+            extensions[_CACHE_KEY] = time.monotonic(), status
+        return status
 
 
 def _answer(code: int, word: str, **content: Any) -> Response:

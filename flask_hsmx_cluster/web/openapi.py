@@ -134,11 +134,24 @@ SCHEMAS: dict[str, Schema] = {
             protocol=WHOLE,
         ),
         peer=maybe(of(id=TEXT, name=TEXT, role=TEXT)),
-        cluster=maybe(of(id=TEXT, revision=WHOLE, pending=FLAG, conflict=FLAG)),
+        cluster=maybe(of(id=TEXT, revision=WHOLE, pending=FLAG, conflict=FLAG, takeovers=WHOLE)),
         paths=many(of(name=TEXT, kind=TEXT, state=TEXT)),
         virtual_ips=many(of(address=TEXT, port=TEXT, held=FLAG, reading=TEXT, text=TEXT)),
         alarms=many(of(key=TEXT, severity=TEXT, text=TEXT, remedy=TEXT)),
-        readiness=of(ready=FLAG, reasons=many(TEXT)),
+        readiness=of(
+            ready=FLAG,
+            reasons=many(TEXT),
+            proofs=many(
+                of(
+                    key=TEXT,
+                    gateway=TEXT,
+                    subject=TEXT,
+                    state={"type": "string", "enum": ["proven", "failed", "unknown"]},
+                    text=TEXT,
+                    age_s=maybe(NUMBER),
+                )
+            ),
+        ),
         data=maybe(ref("Data")),
         services=maybe({"type": "object"}),
         files=maybe({"type": "object"}),

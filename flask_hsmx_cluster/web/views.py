@@ -14,6 +14,7 @@ from ..extension import state
 from ..text import promise as promise_words
 from ..text import status as words
 from ..translate import gettext as _
+from ..verbs import forced
 from . import forms, handover, live
 from .access import needs
 from .page import Answer, call, demand, http_status, json_error, page, show_message, status_context, wants_json
@@ -24,6 +25,7 @@ PARTS = (
     "alarms",
     "diagram",
     "readiness",
+    "proofs",
     "virtual_ips",
     "paths",
     "data",
@@ -37,7 +39,7 @@ PARTS = (
     "plan_leave",
 )
 #: The parts with measurements, which a page fetches now and then although there is no news.
-FIGURES = ("paths", "data", "files", "services")
+FIGURES = ("proofs", "paths", "data", "files", "services")
 #: How long a web worker answers "no news" without asking the agent again, s.
 TRUSTED_S = 1.0
 _LATEST = "hsmx_cluster.latest"
@@ -147,8 +149,9 @@ def failover_page() -> Answer:
 @needs("administer")
 def failover() -> Answer:
     """Fail over."""
-    demand(forms.ActionForm())
-    return handover.perform(lambda: words.failed_over(call("failover")))
+    form = forms.FailoverForm()
+    demand(form)
+    return handover.perform(lambda: words.failed_over(call("failover", **forced(form.force.data))))
 
 
 @needs("administer")
@@ -164,7 +167,7 @@ def maintenance() -> Answer:
     demand(form)
 
     def begin() -> str:
-        answer = call("maintenance", on=True, duration_s=int(form.duration_s.data))
+        answer = call("maintenance", on=True, duration_s=int(form.duration_s.data), **forced(form.force.data))
         return _("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"]))
 
     if form.on.data == "1":

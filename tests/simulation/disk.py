@@ -51,6 +51,9 @@ class NodeStore:
         self._write()
         self.macs = dict(macs)
 
+    def count_takeover(self) -> None:
+        self._write()
+
     def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:
         self._write()
 

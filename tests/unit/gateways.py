@@ -16,6 +16,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.api import AgentAPI
 from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.agent.state_disk import StateDiskManager
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.decision.model import Cause
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
@@ -116,7 +117,7 @@ class FakeHeartbeat:
             ],
             "virtual_ips": [],
             "alarms": [],
-            "readiness": {"ready": True, "reasons": []},
+            "pair_proofs": [],
             "data": {"synchronous": False, "degraded_since_s": None, "follower": None},
             "counters": {},
         }
@@ -225,13 +226,15 @@ class World:
     """Gateways A and B and the wire between them; C may come later.
 
     :param links: replicators, by gateway; without one a gateway's database is never shared.
+    :param proofs: False leaves out the proofs that need a periodic job: the state disk's and the other gateway's.
     :ivar cut: True while nothing passes.
     :ivar unplugged: addresses that nobody reaches.
     :ivar tap: may lose, delay or count messages.
     """
 
-    def __init__(self, root: Path, links: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, root: Path, links: Mapping[str, Any] | None = None, proofs: bool = False) -> None:
         self.root = root
+        self.proofs = proofs
         self.links = links or {}
         self.cut = False
         self.unplugged: set[str] = set()
@@ -253,6 +256,10 @@ class World:
         store, heartbeat = NodeStore.open(config), heartbeat or FakeHeartbeat(number)
         hand = FakeHand(heartbeat)
         service = AgentAPI(config, store, heartbeat, post=self._post, replicator=self.links.get(name), setter=hand)
+        if not self.proofs:
+            service._managers = [manager for manager in service._managers if not isinstance(manager, StateDiskManager)]
+            service._readiness.ask_peer = lambda: "not asked"
+            service._readiness._peer_evidence = lambda _peer, _now: []
         gateway = Gateway(config, store, heartbeat, hand, service)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)

@@ -54,6 +54,16 @@ def port(name: str, *addresses: str, carrier: bool = True) -> Json:
     }
 
 
+def proof(key: str, subject: str, state: str, text: str, gateway: str = "") -> Json:
+    """Return a line of the readiness."""
+    return {"key": key, "gateway": gateway, "subject": subject, "state": state, "text": text, "age_s": 2.0}
+
+
+def unready(*proofs: Json) -> Json:
+    """Return the readiness that these lines spoil."""
+    return {"ready": False, "reasons": [line["text"] for line in proofs], "proofs": list(proofs)}
+
+
 class FakeAgent(RehearsalVerbs):
     """The verbs, over an in-memory cluster. Tests set its attributes to make it say something else."""
 
@@ -145,6 +155,7 @@ class FakeAgent(RehearsalVerbs):
                 "revision": self.revision,
                 "pending": not self.delivered,
                 "conflict": self.conflict is not None,
+                "takeovers": 3,
             }
             if formed
             else None,
@@ -164,6 +175,7 @@ class FakeAgent(RehearsalVerbs):
             "readiness": self.readiness
             or {
                 "ready": self.peer is not None and not self.alarms,
+                "proofs": [proof("peer", "Heartbeats", "proven", "gateway-b is heard.")] if self.peer else [],
                 "reasons": [] if self.peer else ["No other gateway has joined."],
             },
             "data": self.data and {**self.data, "quarantine": self._waiting()},
@@ -540,7 +552,7 @@ class FakeAgent(RehearsalVerbs):
         self.settings, self.peer, self.role, self.revision = None, None, "standalone", 0
         return {"left": True, "peer_informed": not force}
 
-    def verb_failover(self) -> Json:
+    def verb_failover(self, force: bool = False) -> Json:
         if self.peer is None:
             raise RequestRefused("There is nobody to fail over to.", "Let another gateway join first.")
         self.role, self.peer["role"] = self.peer["role"], self.role
@@ -574,7 +586,7 @@ class FakeAgent(RehearsalVerbs):
     def verb_pppoe(self, name: str, connect: bool) -> Json:
         return {"name": name, "connect": connect}
 
-    def verb_maintenance(self, on: bool, duration_s: int = 3600) -> Json:
+    def verb_maintenance(self, on: bool, duration_s: int = 3600, force: bool = False) -> Json:
         self.maintenance_s = duration_s if on else None
         return {"on": on, "left_s": self.maintenance_s or 0}
 

@@ -20,6 +20,8 @@ from .fake_agent import (
     following_status,
     kept_row,
     peer_status,
+    proof,
+    unready,
 )
 
 #: Pages that need arguments.
@@ -60,7 +62,7 @@ def dead(agent: FakeAgent) -> None:
     healthy(agent)
     agent.peer, agent.paths_down = {**peer_status(), "role": "unknown"}, {"sync", "backup"}
     agent.data = data_status(synchronous=False, degraded_since_s=754.0)
-    agent.readiness = {"ready": False, "reasons": ["gateway-b is unreachable."]}
+    agent.readiness = unready(proof("peer", "Heartbeats", "failed", "gateway-b is unreachable."))
     agent.alarms = [
         alarm(
             "peer",
@@ -79,7 +81,7 @@ def failed_over(agent: FakeAgent) -> None:
     agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
     agent.data, agent.files = following_status(), files(files_tree("synchronised"))
     agent.health = [{"key": "no_carrier_0", "text": fault}]
-    agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
+    agent.readiness = unready(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
     agent.alarms = [
         alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.", "Check its cable and switch port.", 12.0)
     ]
@@ -89,7 +91,7 @@ def failed_over(agent: FakeAgent) -> None:
 def quarantine(agent: FakeAgent) -> None:
     healthy(agent)
     agent.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3))
-    agent.readiness = {"ready": True, "reasons": []}
+    agent.readiness = {"ready": True, "reasons": [], "proofs": []}
     agent.alarms = [
         alarm(
             "quarantine_bbbbbbbb",

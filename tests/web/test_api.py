@@ -116,7 +116,7 @@ def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
         ("settings", {"settings": {}, "base_revision": 1}, 422),
         ("settings", {"settings": cluster_settings(), "base_revision": "1"}, 400),
         ("settings", {"settings": {**cluster_settings(), "nodes": [{}] * 9}, "base_revision": 1}, 422),
-        ("failover", {"force": True}, 400),
+        ("failover", {"hurry": True}, 400),
         ("maintenance", {"on": "yes"}, 400),
         ("join", {"address": ["x"], "code": "x", "ends": {}}, 400),
         ("leave", {"force": 1}, 400),

@@ -31,6 +31,7 @@ from .attribution import Attribution
 from .records import events_from, revision_from_row, revision_row, store_details
 from .revision_log import RevisionLog
 from .sqlite import StoreError, damaged
+from .takeovers import TakeoverCounts
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +110,7 @@ class NodeStore(RevisionLog):
         self.node_name = node_name
         self._stored_peer: PeerFacts | None = None
         self.attribution = Attribution()
+        self.takeovers = TakeoverCounts(self._session)
         self.recorded = 0  # events since the start, so that pollers need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
         super().__init__(path)
@@ -316,6 +318,7 @@ class NodeStore(RevisionLog):
                 session.execute(delete(table))
             self._forget_trials(session)
             self.renew_terms(session)
+            self.takeovers.forget(session)
 
     def joining(self) -> tuple[Revision, str, int] | None:
         """Return the revision of a join whose last answer is missing, with the address and port to ask."""
@@ -475,6 +478,10 @@ class NodeStore(RevisionLog):
             session.execute(delete(m.Maintenance))
             if until is not None:
                 session.add(m.Maintenance(id=1, **vars(until)))
+
+    def count_takeover(self) -> None:
+        """Count a takeover by this gateway."""
+        self.takeovers.add(self.node_id)
 
     def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
         """Write an event to the log, and store it."""

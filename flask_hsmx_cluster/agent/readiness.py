@@ -1,0 +1,207 @@
+"""Collects the proofs of both gateways into one list, and guards a failover on request with it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Annotated, NamedTuple
+
+from ..errors import ClusterError, RequestRefused
+from ..heartbeat.proofs import PEER, ROLES
+from ..linux.clock import boot_time_s
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..readiness import Evidence, Proof, Readiness
+from ..sentence import Sentence, joined
+from ..values import Json, between, max_length, read
+from .cluster import Cluster
+from .manager import Manager
+from .scheduler import Periodic
+from .store.sqlite import StoreError
+from .store.takeovers import MAX_GATEWAYS
+
+JOB = "ask for proofs"
+#: The other gateway is asked this often while nobody reads the list, s.
+ASK_INTERVAL_S = 15.0
+#: A reader causes a new request if the last one is older, s: while the pair is ready, and while it is not.
+REFRESH_AGE_S = 3.0
+UNREADY_REFRESH_AGE_S = 0.25
+#: An older report of the other gateway proves nothing, s. One request may be lost.
+MAX_REPORT_AGE_S = 40.0
+ASK_TIMEOUT_S = 3.0
+#: A failover on request waits this long for the proofs, s.
+READY_TIMEOUT_S = 5.0
+MAX_PROOFS = 2000
+
+
+@dataclass(frozen=True)
+class Report:
+    """A gateway's proofs, for the other one.
+
+    :param role: and ``term``: the proofs count only while the heartbeats name the same.
+    :param takeovers: the known counts by node id.
+    """
+
+    role: str
+    term: int
+    evidence: Annotated[tuple[Evidence, ...], max_length(MAX_PROOFS)]
+    takeovers: Annotated[dict[str, Annotated[int, between(0, 2**53)]], max_length(MAX_GATEWAYS)]
+
+
+class _Answer(NamedTuple):
+    """The last report of the other gateway. It is None if that runs a version without proofs."""
+
+    node_id: str
+    report: Report | None
+    received_at: float
+
+
+class ReadinessManager(Manager):
+    """Keeps the other gateway's proofs current, and builds the list.
+
+    :param own_proofs: returns the proofs of all managers.
+    :param soon: runs a job now.
+    """
+
+    def __init__(
+        self, cluster: Cluster, rpc: PeerRPC, own_proofs: Callable[[], Iterable[Proof]], soon: Callable[[str], None]
+    ) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._own_proofs = own_proofs
+        self._soon = soon
+        self._answer: _Answer | None = None
+        self._asked_at = float("-inf")
+        self._failure = ""  # why the last request has failed
+        rpc.handle("proofs", self._report)
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (ASK_INTERVAL_S, self.ask_peer)}
+
+    def evaluate(self, snapshot: Json) -> Readiness:
+        """Return the list without waiting.
+
+        :param snapshot: of the heartbeat loop.
+        """
+        now = boot_time_s()
+        evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
+        if snapshot["peer"] is not None:
+            evidence += self._own_evidence(snapshot, now)
+        if _is_heard(snapshot["peer"]):
+            evidence += self._peer_evidence(snapshot["peer"], now)
+        else:
+            self._answer = None  # it may return as another machine
+        return Readiness(evidence)
+
+    def watch(self, snapshot: Json) -> Readiness:
+        """Return the list for somebody who reads it again soon, and have it renewed meanwhile."""
+        readiness = self.evaluate(snapshot)
+        now = boot_time_s()
+        max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
+        if _is_heard(snapshot["peer"]) and now - self._asked_at > max_age_s:
+            self._asked_at = now
+            self._soon(JOB)
+        return readiness
+
+    def require_ready(self, force: bool) -> None:
+        """Ask the other gateway anew, and wait a moment for what is not proven yet.
+
+        :param force: only require that the other gateway is heard.
+        :raises RequestRefused: a failover would not work.
+        """
+        deadline = boot_time_s() + READY_TIMEOUT_S
+        while True:
+            if not force:
+                self.ask_peer()
+                if self._failure:
+                    self._answer = None  # an earlier report is not good enough for this
+            readiness = self.evaluate(self._cluster.heartbeat.snapshot())
+            unproven = {line.key: line.text for line in readiness.evidence if line.state != "proven"}
+            if obstacle := unproven.get(PEER) or (None if force else unproven.get(ROLES)):
+                remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+                raise RequestRefused(Sentence("A failover would not work now. %(why)s", why=obstacle), remedy)
+            if force or readiness.ready:
+                return
+            if boot_time_s() >= deadline:
+                raise RequestRefused(
+                    Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())),
+                    Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
+                )
+            time.sleep(UNREADY_REFRESH_AGE_S)
+
+    def ask_peer(self) -> str:
+        """Fetch the other gateway's proofs."""
+        snapshot = self._cluster.heartbeat.snapshot()
+        if not _is_heard(snapshot["peer"]):
+            self._answer = None
+            return "the other gateway is not heard"
+        self._asked_at = asked_at = boot_time_s()
+        try:
+            report = self._fetch_report()
+        except ClusterError as error:
+            self._failure = error.message
+            return error.message
+        self._failure = ""
+        self._answer = _Answer(snapshot["peer"]["id"], report, asked_at)
+        if report is None:
+            return "the other gateway's version reports no proofs"
+        with suppress(StoreError):  # the state disk has its own alarm
+            self._cluster.store.takeovers.merge(report.takeovers)
+        return f"{len(report.evidence)} proofs"
+
+    def _fetch_report(self) -> Report | None:
+        try:
+            return read(Report, self._rpc.ask("proofs", timeout_s=ASK_TIMEOUT_S))
+        except RequestRefused as error:
+            if error.message == NOT_UNDERSTOOD:
+                return None
+            raise
+        except ValueError:
+            raise RequestRefused(Sentence("The other gateway's answer cannot be read.")) from None
+
+    def _report(self, _sender: str, _arguments: Json) -> Json:
+        snapshot = self._cluster.heartbeat.snapshot()
+        return {
+            "role": snapshot["node"]["role"],
+            "term": snapshot["node"]["term"],
+            "evidence": [dict(vars(line)) for line in self._own_evidence(snapshot, boot_time_s())],
+            "takeovers": self._cluster.store.takeovers.counts(),
+        }
+
+    def _own_evidence(self, snapshot: Json, now: float) -> list[Evidence]:
+        proofs = [*snapshot.get("proofs", ()), *self._own_proofs()]
+        return [proof.evaluate(self._cluster.config.node_name, now) for proof in proofs]
+
+    def _peer_evidence(self, peer: Json, now: float) -> Sequence[Evidence]:
+        subject = Sentence("Requests between the gateways")
+        answer = self._answer
+        if answer is None or not _is_current(answer, peer):
+            if self._failure:
+                return [Evidence("report", "", subject, "unknown", self._failure, None)]
+            return [Proof("report", subject).evaluate("", now)]
+        if answer.report is None:
+            text = Sentence("%(peer)s answers. Its version reports no proofs of its own.", peer=peer["name"])
+        else:
+            text = Sentence("%(peer)s answers.", peer=peer["name"])
+        line = Proof("report", subject, True, text, answer.received_at, MAX_REPORT_AGE_S).evaluate("", now)
+        if line.state != "proven":
+            return [replace(line, text=self._failure or line.text)]
+        reported = answer.report.evidence if answer.report else ()
+        return [line, *(_aged(entry, peer["name"], now - answer.received_at) for entry in reported)]
+
+
+def _is_heard(peer: Json | None) -> bool:
+    return peer is not None and peer["role"] != "unknown"
+
+
+def _is_current(answer: _Answer, peer: Json) -> bool:
+    """Return whether an answer is from this peer in its present role."""
+    report = answer.report
+    return answer.node_id == peer["id"] and (
+        report is None or (report.role, report.term) == (peer["role"], peer["term"])
+    )
+
+
+def _aged(line: Evidence, gateway: str, waited_s: float) -> Evidence:
+    return replace(line, gateway=gateway, age_s=None if line.age_s is None else round(line.age_s + waited_s, 1))

@@ -1,0 +1,48 @@
+"""The status as a Nagios plugin reports it: one line, and an exit status from 0 to 3."""
+
+from __future__ import annotations
+
+import sys
+from enum import IntEnum
+from typing import NoReturn
+
+import click
+
+from .. import alarms
+from ..text import status as words
+from ..values import Json
+
+
+class Level(IntEnum):
+    """The exit statuses of a plugin."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+def judge(status: Json) -> tuple[Level, str]:
+    """Return the level of a status, and its text."""
+    readiness = status["readiness"]
+    problems = [alarm["text"] for alarm in alarms.by_severity(status["alarms"])]
+    if not readiness["ready"]:
+        problems.insert(0, " ".join(["A failover would not work now.", *readiness["reasons"]]))
+    if not problems:
+        return Level.OK, f"{words.headline(status)}. A failover would work now."
+    # Maintenance is wanted, and missing evidence is no observed fault.
+    wanted = {"roles"} if _in_maintenance(status) else set()
+    failed = {proof["key"] for proof in readiness.get("proofs", ()) if proof["state"] == "failed"} - wanted
+    critical = failed or any(alarm["severity"] == "critical" for alarm in status["alarms"])
+    return Level.CRITICAL if critical else Level.WARNING, " ".join(problems)
+
+
+def _in_maintenance(status: Json) -> bool:
+    return status["node"]["maintenance_left_s"] is not None or bool((status["peer"] or {}).get("maintenance"))
+
+
+def report(level: Level, text: str) -> NoReturn:
+    """Print the line and exit."""
+    line = " ".join(text.replace("|", "/").split())  # Nagios reads performance data after a bar
+    click.echo(words.visible(f"CLUSTER {level.name} - {line}"))
+    sys.exit(int(level))

@@ -1,0 +1,79 @@
+"""The manual's Prometheus rules and the product's metrics, as promtool judges them."""
+
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from flask_hsmx_cluster.web.monitoring import metrics_text
+
+from ..manual.pages import blocks
+from ..web.fake_agent import FakeAgent, data_status
+
+(RULES,) = (block.text for block in blocks("yaml") if block.text.startswith("groups:"))
+A = 'job="gateways",site="seaside",instance="a"'
+B = 'job="gateways",site="seaside",instance="b"'
+HEALTHY = {
+    f"up{{{A}}}": "1x20",
+    f'hsmx_cluster_role{{{A},role="active"}}': "1x20",
+    f'hsmx_cluster_role{{{B},role="active"}}': "0x20",
+    f"hsmx_cluster_ready{{{A}}}": "1x20",
+    f"hsmx_cluster_ready{{{B}}}": "1x20",
+    f"hsmx_cluster_maintenance{{{B}}}": "0x20",
+    f"hsmx_cluster_takeovers_total{{{A}}}": "7x10 8x9",
+}
+
+
+def promtool(*arguments, stdin=None):
+    done = subprocess.run(["promtool", *map(str, arguments)], input=stdin, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def sample_metrics():
+    agent = FakeAgent()
+    agent.form()
+    agent.data = data_status()
+    agent.alarms = [{"key": "disk", "severity": "warning", "text": "", "remedy": "", "since_s": 1.0}]
+    return metrics_text(agent.verb_status())
+
+
+@pytest.fixture
+def rules(tmp_path):
+    path = tmp_path / "rules.yml"
+    path.write_text(RULES)
+    return path
+
+
+def test_the_five_rules_are_valid(rules):
+    assert "5 rules found" in promtool("check", "rules", rules)
+
+
+def test_the_metrics_are_valid_and_have_every_name_that_the_rules_use():
+    metrics = sample_metrics()
+    promtool("check", "metrics", stdin=metrics)
+    assert set(re.findall(r"hsmx_cluster_\w+", RULES)) <= set(re.findall(r"^hsmx_cluster_\w+", metrics, re.M))
+
+
+@pytest.mark.parametrize(
+    ("changes", "firing"),
+    [
+        ({}, None),
+        ({f"up{{{A}}}": "0x20"}, "GatewayDown"),
+        ({f'hsmx_cluster_role{{{B},role="active"}}': "1x20"}, "NotOneActiveGateway"),
+        ({f'hsmx_cluster_role{{{A},role="active"}}': "0x20"}, "NotOneActiveGateway"),
+        ({f"hsmx_cluster_ready{{{B}}}": "0x20"}, "FailoverWouldNotWork"),
+        ({f"hsmx_cluster_ready{{{B}}}": "0x20", f"hsmx_cluster_maintenance{{{B}}}": "1x20"}, None),
+        ({f'hsmx_cluster_alarm{{{A},key="disk",severity="warning"}}': "1x20"}, "ClusterAlarm"),
+        ({f"hsmx_cluster_takeovers_total{{{A}}}": "0+1x20"}, "FrequentTakeovers"),
+    ],
+)
+def test_each_situation_fires_its_alert_and_no_other(rules, tmp_path, changes, firing):
+    expected = [{"labels": f'{{alertname="{firing}"}}', "value": 1}] if firing else []
+    query = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "20m", "exp_samples": expected}
+    series = [{"series": name, "values": values} for name, values in (HEALTHY | changes).items()]
+    case = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    path = tmp_path / "case.yml"
+    path.write_text(yaml.safe_dump({"rule_files": [str(rules)], "tests": [case]}))
+    assert "SUCCESS" in promtool("test", "rules", path)

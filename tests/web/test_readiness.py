@@ -1,0 +1,92 @@
+"""The proofs on the page, the forced failover, and what monitors are told."""
+
+import pytest
+
+from flask_hsmx_cluster.web import monitoring
+
+from .conftest import PREFIX
+from .fake_agent import proof, unready
+
+FAILED = proof("files_portal", "Directory portal", "failed", "<b>/srv/portal</b> differs.", "gateway-b")
+UNKNOWN = proof("state_disk", "State disk", "unknown", "State disk: no recent observation.", "gateway-b")
+MAINTAINED = proof("roles", "Roles", "failed", "One gateway is in maintenance.")
+
+
+def parts(client):
+    return client.get(f"{PREFIX}/status.json?parts=1").json["parts"]
+
+
+def alarm(severity, text="The disk is nearly full."):
+    return {"key": "disk", "severity": severity, "text": text, "remedy": "", "since_s": 1.0}
+
+
+@pytest.mark.parametrize(("proofs", "answer"), [([UNKNOWN], "Unknown."), ([UNKNOWN, FAILED], "No.")])
+def test_the_page_tells_unknown_from_failed(client, formed, proofs, answer):
+    formed.readiness = unready(*proofs)
+    assert f"</strong> {answer}" in parts(client)["readiness"]
+
+
+def test_the_page_lists_each_proof_as_text_with_its_gateway_and_age(client, formed):
+    formed.readiness = unready(FAILED)
+    listing = parts(client)["proofs"]
+    assert "&lt;b&gt;/srv/portal" in listing
+    assert "gateway-b · observed" in listing
+    assert "0 of 1" in listing
+
+
+def test_forcing_is_offered_only_while_the_pair_is_not_ready(client, formed):
+    assert 'name="force"' not in parts(client)["plan_failover"]
+    formed.readiness = unready(FAILED)
+    assert 'name="force"' in parts(client)["plan_failover"]
+    assert 'name="force"' in parts(client)["plan_maintenance"]
+
+
+def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
+    client.post(f"{PREFIX}/failover", data={"force": "y"})
+    client.post(f"{PREFIX}/api/failover", json={"force": True}, headers={"X-HSMX-Cluster": "1"})
+    run("failover", "--force")
+    run("failover")
+    assert [arguments for verb, arguments in formed.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
+
+
+def test_ready_answers_503_without_redundancy_while_health_stays(client, formed, monkeypatch):
+    monkeypatch.setattr(monitoring, "FRESH_S", 0.0)
+    assert client.get(f"{PREFIX}/ready").status_code == 200
+    formed.readiness = unready(FAILED, UNKNOWN)
+    answer = client.get(f"{PREFIX}/ready")
+    assert (answer.status_code, answer.text) == (503, "not ready: files_portal, state_disk\n")
+    assert client.get(f"{PREFIX}/health").status_code == 200
+
+
+def test_ready_answers_503_without_an_agent(client):
+    assert client.get(f"{PREFIX}/ready").status_code == 503
+
+
+@pytest.mark.parametrize(
+    ("proofs", "alarms", "code", "level"),
+    [
+        ([], [], 0, "OK"),
+        ([], [alarm("warning", "Two\nlines | and a bar")], 1, "WARNING"),
+        ([UNKNOWN], [], 1, "WARNING"),
+        ([FAILED], [], 2, "CRITICAL"),
+        ([], [alarm("critical")], 2, "CRITICAL"),
+    ],
+)
+def test_the_check_prints_one_line_and_exits_as_a_nagios_plugin(run, formed, proofs, alarms, code, level):
+    formed.readiness = unready(*proofs) | {"ready": not proofs}
+    formed.alarms = alarms
+    (line,) = run("status", "--check", code=code).output.splitlines()
+    assert line.startswith(f"CLUSTER {level} - ")
+    assert "|" not in line
+    run("status")
+
+
+def test_the_check_calls_maintenance_a_warning(run, formed):
+    formed.readiness = unready(MAINTAINED)
+    formed.maintenance_s = 60
+    assert "maintenance" in run("status", "--check", code=1).output
+
+
+def test_the_check_says_unknown_without_an_agent(run):
+    (line,) = run("status", "--check", code=3).output.splitlines()
+    assert line.startswith("CLUSTER UNKNOWN - ")
