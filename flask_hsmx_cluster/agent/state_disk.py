@@ -43,6 +43,7 @@ class StateDiskManager(Manager):
             _write_beside(store)
         except OSError as error:
             holds = False
+            error.filename = None  # a random name would make each failure look new
             text = Sentence("%(path)s cannot be written: %(why)s.", path=store.parent, why=cause_of(error))
         else:
             holds = True

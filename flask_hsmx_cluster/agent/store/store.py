@@ -142,6 +142,7 @@ class NodeStore(RevisionLog):
             self.joining(),
             self.maintenance_until(),
             self.peer_macs(),
+            self.takeovers.counts(),
         )
         if (heads := self.heads()) is not None:
             try:  # with a corrupt key, the peer's messages would be refused

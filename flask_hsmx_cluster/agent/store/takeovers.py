@@ -54,4 +54,4 @@ class TakeoverCounts:
         """Start again at zero, as the gateway leaves its cluster."""
         if exists(session, m.TAKEOVERS):
             session.execute(delete(m.TAKEOVERS))
-        self._counts = None
+        self._counts = {}
