@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from ..errors import NetworkError
-from ..linux.address_lease import AddressLease, SharedRoute, placed
+from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, placed
 from ..linux.frames import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
@@ -79,7 +79,7 @@ def lease_of(
             beside_own = address.interface != through[1]
             index = found[address.port].index if beside_own else address.index
             routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
-    return AddressLease(requests, shared, settings.advanced.lease_s, routes)
+    return AddressLease(requests, choose_sources(shared, found), settings.advanced.lease_s, routes)
 
 
 def remove_virtual_devices(keep: set[str]) -> None:

@@ -11,8 +11,8 @@ import contextlib
 import errno
 import socket
 import struct
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
 from pathlib import Path
@@ -50,6 +50,7 @@ FALLBACK_METRIC, FALLBACK_PROTOCOL = 4096, 74
 #: a missed renewal still leaves a quarter of the lease.
 ALIAS_TURNS = 2
 _IFA_F_NODAD = 0x02
+_UNIQUE_LOCAL = IPv6Network("fc00::/7")
 _ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 _NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
 #: Offset of IFA_LOCAL's value, after the message, address and attribute headers. IFA_ADDRESS follows.
@@ -65,6 +66,7 @@ class SharedAddress:
     :param switched: that device is up only while this gateway holds the address.
     :param alias: aliases are renewed less often and announced last.
     :param network: the connected network; None for host and link-local addresses.
+    :param preferred: the kernel may choose this IPv6 address as a source. The others are deprecated.
     """
 
     interface: Interface
@@ -73,6 +75,7 @@ class SharedAddress:
     switched: bool = False
     alias: bool = field(default=False, compare=False)
     network: IPv4Network | IPv6Network | None = field(default=None, compare=False)
+    preferred: bool = field(default=False, compare=False)
 
     @cached_property
     def key(self) -> Key:
@@ -114,6 +117,35 @@ def placed(address: Interface, port: Port, device: Port | None = None, alias: bo
     alone = address.is_link_local or address.network.prefixlen == address.max_prefixlen
     network = None if alone else address.network
     return SharedAddress(interface, port.name, (device or port).index, device is not None, alias, network)
+
+
+def choose_sources(addresses: Sequence[SharedAddress], ports: Mapping[str, Port]) -> list[SharedAddress]:
+    """Mark the IPv6 addresses as preferred that no own or earlier address of their port can stand in for.
+
+    The kernel would rather send from another port's address than from a deprecated one, and so would ``masquerade``.
+    """
+    sources = {
+        name: [held.interface for held in port.addresses if held.valid_s is None and _is_routed_ipv6(held.interface)]
+        for name, port in ports.items()
+    }
+    chosen = []
+    for address in addresses:
+        others = sources[address.port]
+        preferred = _is_routed_ipv6(address.interface) and not any(_stands_in(other, address) for other in others)
+        if preferred:
+            others.append(address.interface)
+        chosen.append(replace(address, preferred=True) if preferred else address)
+    return chosen
+
+
+def _is_routed_ipv6(interface: Interface) -> bool:
+    return interface.version == 6 and not interface.is_link_local
+
+
+def _stands_in(source: Interface, address: SharedAddress) -> bool:
+    """Return whether a source is in the address's network. For an alias, the same reach is enough."""
+    same_reach = (source.ip in _UNIQUE_LOCAL) == (address.interface.ip in _UNIQUE_LOCAL)
+    return address.interface.ip in source.network or (address.alias and same_reach)
 
 
 class AddressLease:
@@ -241,12 +273,12 @@ class _Messages:
 
     def __init__(self, lease_s: int, kind: int) -> None:
         self._lease_s, self._kind = lease_s, kind
-        self._known: dict[tuple[int, int, int], bytearray] = {}
+        self._known: dict[tuple[int, int, int, bool], bytearray] = {}
 
     def of(self, address: SharedAddress, peer: str = "") -> bytearray:
         """Return a new message for an address, optionally with a point-to-point peer."""
         interface = address.interface
-        key = (interface.version, interface.network.prefixlen, address.index)
+        key = (interface.version, interface.network.prefixlen, address.index, address.preferred)
         if key not in self._known:
             self._known[key] = _message(address, self._lease_s, self._kind)
         message, packed = bytearray(self._known[key]), interface.ip.packed
@@ -263,8 +295,7 @@ def _message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
     message["prefixlen"] = interface.network.prefixlen
     message["index"] = address.index
     text = str(interface.ip)
-    # A deprecated IPv6 address is not chosen as a source, so local traffic uses the gateway's own address.
-    preferred = lease_s if interface.version == 4 else 0
+    preferred = lease_s if interface.version == 4 or address.preferred else 0
     message["attrs"] = [("IFA_LOCAL", text), ("IFA_ADDRESS", text)]
     if kind == RTM_NEWADDR:
         message["attrs"].append(
