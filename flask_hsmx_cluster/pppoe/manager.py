@@ -1,19 +1,26 @@
 """PPPoE in the agent: records events, and reports the active gateway's sessions to the peer.
 
-If the active gateway dies, the peer can then terminate these sessions at the provider.
+If the active gateway dies, the peer can then terminate these sessions at the provider. The passive gateway also asks
+for them regularly, because it forgets them when it restarts.
 """
 
 from __future__ import annotations
 
 import re
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, suppress
 from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
+from ..linux.netlink import RequestSocket
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.manager import ServicesManager
 from . import config
@@ -22,8 +29,14 @@ PPPOE_JOB = "PPPoE: look"
 LOOK_INTERVAL_S = 1.0
 #: Retry delay after a failed report to the peer, s.
 SHARE_AGAIN_S = 10.0
+#: The report is repeated this often for a peer that is too old to ask, s.
+REPORT_INTERVAL_S = 30.0
+#: The passive gateway asks for the sessions and checks its ports this often, s.
+STANDBY_INTERVAL_S = 5.0
+PEER_TIMEOUT_S = 2.0
 _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _SESSION_KEYS = ("name", "session", "concentrator_mac", "mac")
+_SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
 
 
 class PPPoEManager(Manager):
@@ -37,8 +50,16 @@ class PPPoEManager(Manager):
         self._states: dict[str, str] = {}
         self._shared: list[dict[str, Any]] = []
         self._share_at = 0.0
+        self._shared_at = float("-inf")
+        #: When this gateway became passive with a connection to dial; None if it is not.
+        self._standby_since: float | None = None
+        self._checked_at = float("-inf")
+        self._obstacle: Alarm | None = None
+        #: When the peer last told its sessions.
+        self._reported_at: float | None = None
         rpc.handle("pppoe", lambda _sender, wish: self._here(str(wish.get("name")), wish.get("connect") is True))
         rpc.handle("pppoe_sessions", lambda _sender, report: self._on_sessions(report.get("sessions")))
+        rpc.handle("pppoe_report", lambda _sender, _arguments: self._report())
 
     def periodic_jobs(self) -> Periodic:
         return {PPPOE_JOB: (self._period_s, self.look)}
@@ -54,18 +75,46 @@ class PPPoEManager(Manager):
         return found
 
     def look(self) -> str:
-        """Record state changes, and report the sessions to the peer."""
+        """Record state changes, and exchange the sessions with the peer."""
         rows = self.status()
         for row in rows:
             self._note(row)
         self._states = {row["name"]: row["state"] for row in rows}
-        sessions = [{key: row[key] for key in _SESSION_KEYS} for row in rows if row["state"] == "up"]
-        if sessions != self._shared:
-            if self._cluster.role() == "active":
-                self._share(sessions)
-            else:
-                self._shared = []
+        sessions = _sessions_of(rows)
+        connections = self._enabled_connections()
+        role = self._cluster.role() if connections or sessions or self._shared else ""
+        if role != "active":
+            self._shared = []
+        elif sessions != self._shared or (sessions and boot_time_s() - self._shared_at >= REPORT_INTERVAL_S):
+            self._share(sessions)
+        if role == "passive" and connections:
+            self._stand_by(connections)
+        else:
+            self._standby_since = None
         return f"{len(sessions)} of {len(rows)} up"
+
+    def proofs(self) -> Iterator[Proof]:
+        if not self._enabled_connections() or self._cluster.role() != "passive":
+            return
+        subject = Sentence("PPPoE")
+        if self._standby_since is None or self._reported_at is None:
+            yield Proof("pppoe", subject)
+        elif self._obstacle:
+            yield Proof("pppoe", subject, False, self._obstacle.text, self._checked_at)
+        else:
+            holds = self._services.shown("pppoe").get("others") == self._cluster.peer_sessions
+            text = Sentence("This gateway is ready to dial.") if holds else _SESSIONS_UNKNOWN
+            yield Proof("pppoe", subject, holds, text, min(self._reported_at, self._checked_at))
+
+    def alarms(self) -> Iterator[Alarm]:
+        since = self._standby_since
+        if since is None:
+            return
+        if self._obstacle:
+            yield self._obstacle
+        elif boot_time_s() - (self._reported_at or since) > MAX_AGE_S:
+            remedy = Sentence("Check that the other gateway's web app answers over the links.")
+            yield Alarm("pppoe", "warning", _SESSIONS_UNKNOWN, remedy)
 
     def command(self, name: str, connect: bool) -> dict[str, Any]:
         """Connect or disconnect on the active gateway.
@@ -114,12 +163,47 @@ class PPPoEManager(Manager):
         if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_heads()):
             return
         try:
-            self._rpc.ask("pppoe_sessions", timeout_s=2.0, sessions=sessions)
-            self._shared = sessions
-        except PeerUnavailable:
+            self._rpc.ask("pppoe_sessions", timeout_s=PEER_TIMEOUT_S, sessions=sessions)
+        except ClusterError:
             self._share_at = boot_time_s() + SHARE_AGAIN_S
-        except ClusterError:  # an older version: it has no need to know
-            self._shared = sessions
+            return
+        self._shared = sessions
+        self._shared_at = boot_time_s()
+
+    def _report(self) -> dict[str, Any]:
+        return {"active": self._cluster.role() == "active", "sessions": _sessions_of(self.status())}
+
+    def _enabled_connections(self) -> list[config.Connection]:
+        heads = self._cluster.heads()
+        if heads is None or not self._cluster.has_peer(heads):
+            return []
+        return [connection for connection in heads.applied.settings.pppoe if connection.enabled]
+
+    def _stand_by(self, connections: list[config.Connection]) -> None:
+        """Check what a takeover needs: pppd, the ports, and the sessions that it must end."""
+        now = boot_time_s()
+        if self._standby_since is None:
+            self._reported_at = None
+            self._standby_since = now
+        if self._reported_at is None or now - self._checked_at >= STANDBY_INTERVAL_S:
+            self._obstacle = _find_obstacle(self._cluster.config.pppd, connections)
+            self._checked_at = now
+            self._fetch_sessions()
+        if self._services.shown("pppoe").get("others") != self._cluster.peer_sessions:
+            with suppress(ClusterError):  # the services have their own alarm
+                self._services.set_up()
+
+    def _fetch_sessions(self) -> None:
+        known = self._cluster.peer_sessions
+        try:
+            report = self._rpc.ask("pppoe_report", timeout_s=PEER_TIMEOUT_S)
+            # A peer that has rebooted has forgotten its sessions. A report that arrived meanwhile is newer.
+            if report.get("active") is True and self._cluster.peer_sessions is known:
+                self._on_sessions(report.get("sessions"))
+        except ClusterError as error:
+            if isinstance(error, PeerUnavailable) or error.message != NOT_UNDERSTOOD:
+                return
+        self._reported_at = boot_time_s()
 
     def _on_sessions(self, sessions: Any) -> dict[str, Any]:
         if (
@@ -130,6 +214,32 @@ class PPPoEManager(Manager):
             raise RequestRefused(Sentence("The list of PPPoE sessions cannot be read."))
         self._cluster.peer_sessions = [{key: row[key] for key in _SESSION_KEYS} for row in sessions]
         return {}
+
+
+def _sessions_of(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [{key: row[key] for key in _SESSION_KEYS} for row in rows if row["state"] == "up"]
+
+
+def _find_obstacle(program: str, connections: list[config.Connection]) -> Alarm | None:
+    """Return why this gateway could not dial now."""
+    if shutil.which(program) is None:
+        return Alarm(
+            "pppoe",
+            "warning",
+            Sentence("This gateway could not dial after a failover, because it cannot run %(path)s.", path=program),
+            Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
+        )
+    with closing(RequestSocket()) as requests:
+        links = requests.carriers()
+    for port in (connection.port for connection in connections):
+        if port not in links or not links[port].carrier:
+            return Alarm(
+                "pppoe",
+                "warning",
+                Sentence("This gateway could not dial after a failover, because %(port)s has no carrier.", port=port),
+                Sentence("Bring the interface up, and connect it to the modem."),
+            )
+    return None
 
 
 def _is_session(row: Any) -> bool:

@@ -143,6 +143,7 @@ class PPPoE:
         self._leaving: list[Dialler] = []  # of connections that were removed or changed
         self._program, self._directory, self._bound_s = "/usr/sbin/pppd", Path("/nonexistent"), 1.5
         self._others: list[Mapping[str, Any]] = []
+        self._ended: list[Mapping[str, Any]] = []  # of the others, since this gateway became active
         self._serving, self._stopped, self._from = False, False, 0.0
         self._wakeup, self._alarm = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._thread: threading.Thread | None = None
@@ -188,8 +189,7 @@ class PPPoE:
             for line in self._lines.values():
                 line.held, line.attempts, line.due_at, line.fault = False, 0, 0.0, ""
             self._serving, self._from = True, now if released else now + self._bound_s + MARGIN_S
-            if released:
-                self._others = []
+            self._ended = list(self._others) if released else []
             self._wake()
 
     def before_passive(self) -> None:
@@ -240,6 +240,7 @@ class PPPoE:
             now = boot_time_s()
             return {
                 "connections": [self._shown(line, now) for line in self._lines.values()],
+                "others": self._others,
                 "alarms": [alarm.as_dict() for line in self._lines.values() for alarm in self._alarms(line, now)],
             }
 
@@ -295,8 +296,8 @@ class PPPoE:
 
     def _end_session_of_other(self, line: Dialler) -> None:
         """Terminate the peer's leftover session at the provider before dialling."""
-        left = [leftover for leftover in self._others if leftover["name"] == line.connection.name]
-        self._others = [leftover for leftover in self._others if leftover not in left]
+        left = [other for other in self._others if other["name"] == line.connection.name and other not in self._ended]
+        self._ended += left
         for leftover in left:
             send_padt(
                 line.connection.port, str(leftover["mac"]), str(leftover["concentrator_mac"]), int(leftover["session"])

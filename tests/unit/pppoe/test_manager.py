@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
+from flask_hsmx_cluster.pppoe import manager
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 
 MAC, OTHER = "02:00:00:00:00:0a", "02:aa:bb:cc:dd:ee"
@@ -26,6 +29,16 @@ class Surroundings:
         self.active, self.absent = True, False
         self.roles_asked = 0
         self.store = self
+        self.config = SimpleNamespace(pppd="sh")
+        self.connections: list[SimpleNamespace] = []
+        self.reply: dict[str, Any] | Exception = {}
+        self.workers_sessions: list[dict[str, Any]] = []
+
+    def heads(self) -> SimpleNamespace:
+        return SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(pppoe=self.connections)))
+
+    def set_up(self) -> None:
+        self.workers_sessions = self.peer_sessions
 
     def record(self, kind: str, severity: str, text: str) -> None:
         self.events.append((kind, severity, text))
@@ -46,10 +59,12 @@ class Surroundings:
         self.asked.append((verb, arguments))
         if self.absent:
             raise PeerUnavailable("It does not answer.")
-        return {}
+        if isinstance(self.reply, Exception):
+            raise self.reply
+        return self.reply
 
     def shown(self, _participant: str) -> dict[str, Any]:
-        return {"connections": self.rows}
+        return {"connections": self.rows, "others": self.workers_sessions}
 
     def command(self, participant: str, **wish: Any) -> None:
         self.wishes.append({"participant": participant, **wish})
@@ -148,3 +163,74 @@ def test_a_wish_goes_to_where_the_role_is(side: PPPoEManager, around: Surroundin
     assert around.asked[-1] == ("pppoe", {"name": "fibre", "connect": False})
     with pytest.raises(RequestRefused):  # both think that the other one is active
         around.handlers["pppoe"]("b", {"name": "fibre", "connect": True})
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    clock = SimpleNamespace(now=100.0)
+    monkeypatch.setattr(manager, "boot_time_s", lambda: clock.now)
+    return clock
+
+
+@pytest.fixture
+def passive(side: PPPoEManager, around: Surroundings, clock: SimpleNamespace) -> PPPoEManager:
+    around.active = False
+    around.connections = [SimpleNamespace(port="lo", enabled=True)]
+    around.reply = {"active": True, "sessions": [SESSION]}
+    return side
+
+
+def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager, around: Surroundings) -> None:
+    assert [proof.observed_at for proof in passive.proofs()] == [None]
+    passive.look()
+    assert around.workers_sessions == [SESSION]
+    assert [(proof.holds, proof.observed_at) for proof in passive.proofs()] == [(True, 100.0)]
+
+
+def test_a_rebooted_peer_does_not_erase_its_old_sessions(passive: PPPoEManager, around: Surroundings) -> None:
+    around.peer_sessions = [SESSION]
+    around.reply = {"active": False, "sessions": []}
+    passive.look()
+    assert around.workers_sessions == [SESSION]
+
+
+def test_an_older_peer_leaves_the_gateway_ready(passive: PPPoEManager, around: Surroundings) -> None:
+    around.reply = RequestRefused(NOT_UNDERSTOOD)
+    passive.look()
+    assert [proof.holds for proof in passive.proofs()] == [True]
+
+
+def test_unanswered_requests_age_the_proof_and_raise_an_alarm(
+    passive: PPPoEManager, around: Surroundings, clock: SimpleNamespace
+) -> None:
+    passive.look()
+    around.absent = True
+    clock.now += 31
+    passive.look()
+    assert [proof.observed_at for proof in passive.proofs()] == [100.0]
+    assert [alarm.key for alarm in passive.alarms()] == ["pppoe"]
+    around.absent = False
+    clock.now += 5
+    passive.look()
+    assert not list(passive.alarms())
+
+
+@pytest.mark.parametrize(("program", "port", "cause"), [("/no/pppd", "lo", "/no/pppd"), ("sh", "absent0", "absent0")])
+def test_a_gateway_that_could_not_dial_fails_its_proof(
+    passive: PPPoEManager, around: Surroundings, program: str, port: str, cause: str
+) -> None:
+    around.config.pppd = program
+    around.connections[0].port = port
+    passive.look()
+    assert [proof.holds for proof in passive.proofs()] == [False]
+    assert [cause in alarm.text for alarm in passive.alarms()] == [True]
+
+
+def test_the_report_is_repeated_for_an_older_peer(
+    side: PPPoEManager, around: Surroundings, clock: SimpleNamespace
+) -> None:
+    around.rows = [row("up")]
+    side.look()
+    clock.now += manager.REPORT_INTERVAL_S
+    side.look()
+    assert around.asked == [("pppoe_sessions", {"sessions": [SESSION]})] * 2

@@ -186,7 +186,7 @@ def test_a_change_touches_only_the_connection_that_changed(make: Make, tmp_path:
     one.configure({**setup, "connections": [{**ROW, "mtu": 1400}, {**spare, "enabled": True}]})
     until(lambda: dialled(tmp_path) == 3 and is_up(one))
     one.configure({})
-    until(lambda: one.status() == {"connections": [], "alarms": []})
+    until(lambda: one.status() == {"connections": [], "others": [], "alarms": []})
 
 
 def test_a_connection_that_was_renamed_ends_before_it_is_dialled_again(make: Make, tmp_path: Path) -> None:
