@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
+import socket
+import struct
 from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_interface
@@ -11,9 +15,16 @@ from typing import Any
 from ..errors import NetworkError, cause_of
 from ..sentence import Sentence, printable_only
 from ..values import Interface
-from .netlink import RequestSocket, carrier_of
+from .netlink import NLM_F_DUMP, NLM_F_REQUEST, RequestSocket, carrier_of, messages
 
-_IFF_LOOPBACK = 0x8
+_IFF_LOOPBACK, _IFF_NOARP = 0x8, 0x80
+_SIOCGIFFLAGS, _SIOCSIFFLAGS, _SIOCGIFHWADDR = 0x8913, 0x8914, 0x8927
+_ARPHRD_ETHER = 1
+#: ``struct ifreq``: a name, and the flags or the hardware type.
+_IFREQ = struct.Struct("=16sH22x")
+_RTM_NEWNEIGH, _RTM_GETNEIGH, _NTF_PROXY = 28, 30, 0x08
+#: A netlink header and a ``struct ndmsg`` that ask for the proxy entries of all address families.
+_LIST_PROXIES = struct.pack("=IHHII10xBx", 28, _RTM_GETNEIGH, NLM_F_REQUEST | NLM_F_DUMP, 1, 0, _NTF_PROXY)
 
 
 @dataclass(frozen=True)
@@ -103,6 +114,7 @@ def _printable(name: str | bytes) -> str:
 PORT_SYSCTLS = (
     ("arp_ignore", "1"),  # never answer for a port without carrier through another port (hard case ``kernel``)
     ("arp_announce", "2"),
+    ("arp_filter", "0"),  # else only the device with the route to a guest answers
     ("promote_secondaries", "1"),  # an expiring lease must not remove the port's own addresses (hard case ``expiry``)
 )
 
@@ -124,7 +136,55 @@ def ignore_routers(name: str) -> None:
     write_sysctl(Path("ipv6/conf") / name / "accept_ra", "0")
 
 
-def write_sysctl(path: Path, value: str) -> None:
+def restore_arp(name: str) -> bool:
+    """Undo ``ip link set arp off`` on an Ethernet port. Return whether ARP was off.
+
+    :raises NetworkError: the kernel refused.
+    """
+    request = _IFREQ.pack(name.encode(), 0)
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:
+            _name, flags = _IFREQ.unpack(fcntl.ioctl(control, _SIOCGIFFLAGS, request))
+            if not flags & _IFF_NOARP:
+                return False
+            _name, hardware = _IFREQ.unpack(fcntl.ioctl(control, _SIOCGIFHWADDR, request))
+            if hardware != _ARPHRD_ETHER:  # a tunnel never has ARP
+                return False
+            fcntl.ioctl(control, _SIOCSIFFLAGS, _IFREQ.pack(name.encode(), flags & ~_IFF_NOARP))
+    except OSError as error:
+        raise NetworkError(
+            Sentence("ARP cannot be switched on for %(port)s: %(why)s", port=name, why=cause_of(error)),
+            Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists."),
+        ) from error
+    return True
+
+
+def has_proxy_entries() -> bool:
+    """Return whether ``ip neigh show proxy`` lists anything, for IPv4 or IPv6."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.send(_LIST_PROXIES)
+        reply = kernel.recv(4096, socket.MSG_DONTWAIT)  # the kernel has answered within ``send``
+    return any(kind == _RTM_NEWNEIGH for kind, _sequence, _body in messages(reply))
+
+
+def exists(name: str) -> bool:
+    """Return whether this machine has the port."""
+    return os.path.exists(f"/proc/sys/net/ipv4/conf/{name}")
+
+
+def read_sysctl(path: str) -> str | None:
+    """Return a sysctl below ``/proc/sys/net``; None if it does not exist. It is polled, so it avoids file objects."""
+    try:
+        descriptor = os.open(f"/proc/sys/net/{path}", os.O_RDONLY)
+        try:
+            return os.read(descriptor, 32).decode().strip()
+        finally:
+            os.close(descriptor)
+    except OSError:
+        return None
+
+
+def write_sysctl(path: Path | str, value: str) -> None:
     """Set a sysctl below ``/proc/sys/net`` unless it already has the value.
 
     :raises NetworkError: the kernel refused.

@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import errno
 import hashlib
-from pathlib import Path
 
 from ..errors import NetworkError
 from ..sentence import Sentence
 from .netlink import NLM_F_CREATE, NLM_F_EXCL, RTM_DELLINK, RTM_NEWLINK, LinkMessage, RequestSocket, encode
-from .ports import Port, prepare_port, read_ports, write_sysctl
+from .ports import Port, prepare_port, read_ports, read_sysctl, write_sysctl
 
 _IFF_UP = 0x1
 _MAX_NAME = 15
 _PREFIX = "vm-"
+#: Further sysctls of the macvlan, as IP version, name and value.
+DEVICE_SYSCTLS = (
+    (4, "rp_filter", "2"),  # replies leave through the parent port, so strict filtering would drop incoming packets
+    (6, "addr_gen_mode", "1"),  # an automatic link-local address would send from the shared MAC
+)
 
 
 def virtual_mac(cluster_id: str, port: str) -> str:
@@ -73,11 +77,10 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
             Sentence("Check that the kernel supports macvlan."),
         )
     prepare_port(name)
-    # Replies leave through the parent port, so strict reverse-path filtering would drop incoming packets.
-    write_sysctl(Path("ipv4/conf") / name / "rp_filter", "2")
-    # An automatic link-local address would send from the shared MAC.
-    if Path("/proc/sys/net/ipv6/conf", name).exists():
-        write_sysctl(Path("ipv6/conf") / name / "addr_gen_mode", "1")
+    for version, key, value in DEVICE_SYSCTLS:
+        path = f"ipv{version}/conf/{name}/{key}"
+        if read_sysctl(path) is not None:  # the kernel may lack IPv6
+            write_sysctl(path, value)
     return found
 
 

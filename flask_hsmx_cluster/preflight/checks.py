@@ -57,6 +57,7 @@ CHECKS = {
     "ports": Sentence("The cluster's TCP/UDP ports are open in both directions"),
     "path_mtu": Sentence("Large packets pass between the gateways"),
     "managers": Sentence("No other program configures the shared interfaces"),
+    "virtual_mac": Sentence("Firewall rules and services fit the virtual MAC address"),
     "files": Sentence("Files can be copied from and to this gateway"),
     "arbiter": Sentence("The arbiter answers this gateway"),
     "database": Sentence("The databases can be replicated"),

@@ -7,6 +7,7 @@ from ..arbiter.manager import ArbiterManager
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
 from ..interfaces.other_managers import check_managers, managers_of
+from ..networks.manager import NetworksManager
 from ..peer.path_mtu import PathMtu
 from ..replication.manager import ReplicationManager
 from ..settings import rules
@@ -26,9 +27,11 @@ class LocalPreflight:
         mtu: PathMtu,
         data: ReplicationManager | None,
         arbiter: ArbiterManager | None,
+        networks: NetworksManager,
     ) -> None:
         self._cluster, self._firewall, self._path_mtu = cluster, firewall, mtu
         self._data, self._arbiter = data, arbiter
+        self._networks = networks
 
     def run(self, settings: Settings | None, heads: Heads | None) -> Report:
         """Check settings on this gateway. Without settings, run only the checks that need none."""
@@ -45,6 +48,8 @@ class LocalPreflight:
             return report  # probing is pointless with invalid settings
         report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
         report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        if (findings := self._networks.preflight(settings)) is not None:
+            report.add("virtual_mac", findings)
         if heads is None:
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
             report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))

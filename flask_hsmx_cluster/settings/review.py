@@ -4,7 +4,8 @@ The form's button says how to save, by the field ``action``:
 
 =========== ==============================================================================
 ``review``  show what will change first
-``try``     save on trial; show the review first only if the request's own address goes
+``try``     save on trial; show the review first if the request's own address goes, or if a
+            virtual MAC would break the firmware's rules
 ``apply``   save on trial: the operator has seen the review
 any other   save at once and for good
 =========== ==============================================================================
@@ -26,6 +27,7 @@ from ..web.forms import ActionForm
 from ..web.page import call, page, ports, show_message
 from . import differences
 from .model import CONFIRM_WITHIN_S, from_dict, to_dict
+from .warnings import virtual_mac_warnings
 
 WITHIN_S = CONFIRM_WITHIN_S[1]
 
@@ -52,7 +54,9 @@ def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -
     action = request.form.get("action")
     if action in ("review", "try"):
         shown = changes(held, wanted)
-        if shown["differences"] and (action == "review" or any(move.yours for move in shown["moves"])):
+        shown["warnings"] = virtual_mac_warnings(held["settings"], wanted, call)
+        risky = shown["warnings"] or any(move.yours for move in shown["moves"])
+        if shown["differences"] and (action == "review" or risky):
             fields = [(name, value) for name, value in request.form.items(multi=True) if name != "action"]
             abort(
                 make_response(

@@ -129,3 +129,32 @@ def test_killed_agent_with_a_virtual_mac(lab: Lab) -> None:
     assert lab.b.holds(lab.virtual_ip) and not lab.a.holds(lab.virtual_ip)
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0, 3)
+
+
+@pytest.mark.thorough
+def test_rules_for_the_port_match_on_whichever_gateway_is_active(lab: Lab) -> None:
+    rules = """table inet firmware { chain input { type filter hook input priority 0;
+        iifname != "lan0" meta l4proto { icmp, ipv6-icmp } meta length > 500 drop; }; }"""
+
+    def steered_macs(gateway: Gateway) -> str:
+        return gateway.namespace.run("sh", "-c", "nft list set netdev hsmx_virtual_mac local || true")
+
+    def ping() -> None:
+        for address in (lab.virtual_ip, lab.virtual_ip6):
+            lab.client.run("ping", "-c1", "-s600", "-i0.2", "-w10", address)
+
+    for gateway in lab.gateways:
+        gateway.namespace.run("nft", "-f", "-", stdin=rules)
+    lab.a.start_agent()
+    active = wait_for_roles(lab)
+    passive = lab.other(active)
+    wait_until(lambda: steered_macs(active) and steered_macs(passive))
+    ping()
+    assert "elements" not in steered_macs(passive)
+    active.call("failover")
+    wait_for_roles(lab, passive)
+    ping()
+    assert "elements" not in steered_macs(active)
+    lab.faults.power_off(passive)
+    wait_until(lambda: active.role() == "active")
+    ping()

@@ -1,0 +1,194 @@
+"""Finds the firmware's firewall rules, routing rules and services that depend on the name of a port."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from fnmatch import fnmatchcase
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from ..linux import nftables
+from ..linux.nftables import ToolFailed
+from ..networks.proxy_guard import MARK as PROXY_MARK
+from ..sentence import printable_only
+from . import dnsmasq
+
+
+class Need(Enum):
+    """What must be true of the named port."""
+
+    INCOMING = auto()  #: packets arrive on it
+    OUTGOING = auto()  #: packets leave through it
+    BOTH = auto()
+    ADDRESS = auto()  #: it has the address
+
+
+@dataclass(frozen=True)
+class PortReference:
+    """A rule or a service that names ports.
+
+    :param place: where an operator finds it, in the words of its own program.
+    :param names: port names, which may have wildcards.
+    :param action: what a rule does, such as ``accept``.
+    :param versions: the IP versions that it affects.
+    """
+
+    place: str
+    need: Need
+    names: frozenset[str]
+    action: str = ""
+    versions: tuple[int, ...] = (4, 6)
+
+    def matches(self, port: str) -> bool:
+        return any(fnmatchcase(port, name) for name in self.names)
+
+
+_KEYS = {"iif": Need.INCOMING, "iifname": Need.INCOMING, "oif": Need.OUTGOING, "oifname": Need.OUTGOING}
+_OPTIONS = {"-i": Need.INCOMING, "-o": Need.OUTGOING}
+#: The other families see a packet before it reaches a virtual MAC's device.
+_VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
+_WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
+_DHCP_CLIENT_PORTS = ("68", "546")
+
+
+def read_references() -> list[PortReference]:
+    """Return the references of this machine. A program that is not installed has none."""
+    references = list(_dnsmasq_references())
+    with suppress(ToolFailed):
+        references += nftables_references(nftables.ruleset())
+    with suppress(ToolFailed):
+        references += socket_references(nftables.run("ss", "--no-header", "-lntu"))
+    for version, program in ((4, "iptables"), (6, "ip6tables")):
+        with suppress(ToolFailed):
+            references += routing_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
+        for table in ("filter", "nat", "mangle", "raw"):
+            # Listing a table would load its module.
+            if os.path.exists(f"/sys/module/{program[:-1]}_{table}") and shutil.which(f"{program}-legacy-save"):
+                with suppress(ToolFailed):
+                    listing = nftables.run(f"{program}-legacy-save", "-t", table)
+                    references += iptables_references(listing, f"{program} -t {table}", version)
+    return references
+
+
+def left_behind(references: Sequence[PortReference], old: str, new: str) -> list[PortReference]:
+    """Return the references that stop working if traffic moves to another port and have no counterpart for it."""
+    counterparts = {
+        (reference.place, reference.need, reference.action)
+        for reference in references
+        if reference.matches(new) and not reference.matches(old)
+    }
+    return [
+        reference
+        for reference in references
+        if reference.matches(old)
+        and not reference.matches(new)
+        and (reference.place, reference.need, reference.action) not in counterparts
+    ]
+
+
+def nftables_references(ruleset: Any) -> Iterator[PortReference]:
+    """Yield the references in the output of ``nft -j list ruleset``, which includes those of iptables-nft."""
+    tables: dict[tuple[str, str], list[tuple[str, Any]]] = {}
+    for entry in ruleset.get("nftables", ()):
+        for kind, item in entry.items():
+            if item.get("family") in _VERSIONS and "table" in item and not item["table"].startswith("hsmx_"):
+                tables.setdefault((item["family"], item["table"]), []).append((kind, item))
+    for (family, table), items in tables.items():
+        sets = {f"@{item['name']}": item.get("elem", []) for kind, item in items if kind in ("set", "map")}
+        rules = [item for kind, item in items if kind == "rule"]
+        drops = any(item.get("policy") == "drop" for _kind, item in items)
+        if not drops and all(_action(rule) in ("", "accept") for rule in rules):
+            continue
+        for rule in filter(_action, rules):
+            place = _place(f"nft list chain {family} {table} {rule['chain']}")
+            for need, names in _comparisons(rule["expr"], sets):
+                yield PortReference(place, need, names, _action(rule), _VERSIONS[family])
+
+
+def _action(rule: Any) -> str:
+    return " ".join(sorted({key for statement in rule["expr"] for key in statement} - _WITHOUT_EFFECT))
+
+
+def _comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[Need, frozenset[str]]]:
+    """Yield the port names of each match, map and verdict map below a node."""
+    if isinstance(node, list):
+        for child in node:
+            yield from _comparisons(child, sets)
+    elif isinstance(node, dict):
+        selector = node.get("left", node.get("key"))
+        if isinstance(selector, dict):
+            for column, part in enumerate(_columns(selector)):
+                if isinstance(part, dict) and (need := _KEYS.get(part.get("meta", {}).get("key"))):
+                    rows = map(_columns, _elements(node.get("right", node.get("data")), sets))
+                    yield need, frozenset(str(row[column]) for row in rows if column < len(row))
+        yield from _comparisons(list(node.values()), sets)
+
+
+def _elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
+    """Yield a single value, or the keys of a set or map."""
+    if isinstance(value, dict) and "set" in value:
+        elements = value["set"] if isinstance(value["set"], list) else [value["set"]]
+    else:
+        elements = sets.get(value, [value]) if isinstance(value, str) else [value]
+    for element in elements:
+        key = element[0] if isinstance(element, list) and element else element
+        yield key["elem"]["val"] if isinstance(key, dict) and "elem" in key else key
+
+
+def _columns(value: Any) -> list[Any]:
+    return list(value["concat"]) if isinstance(value, dict) and "concat" in value else [value]
+
+
+def iptables_references(listing: str, command: str, version: int) -> Iterator[PortReference]:
+    """Yield the references in the output of ``iptables-save``."""
+    for line in listing.splitlines():
+        try:
+            words = shlex.split(line)
+        except ValueError:
+            continue
+        options = dict(pairwise(words))
+        action = options.get("-j", options.get("-g", ""))
+        for option, need in _OPTIONS.items():
+            if "-A" in options and option in options and action not in ("", "LOG", "NFLOG"):
+                names = frozenset({options[option].replace("+", "*")})
+                yield PortReference(_place(f"{command} -S {options['-A']}"), need, names, action, (version,))
+
+
+def routing_references(listing: str, version: int) -> Iterator[PortReference]:
+    """Yield the rules in the output of ``ip rule`` that select by the incoming port, except the agent's own."""
+    for options in (dict(pairwise(line.split())) for line in listing.splitlines()):
+        if "iif" in options and options.get("fwmark") != f"{PROXY_MARK:#x}":
+            names = frozenset({options["iif"]})
+            yield PortReference(f"ip -{version} rule", Need.INCOMING, names, options.get("lookup", ""), (version,))
+
+
+def socket_references(listing: str) -> Iterator[PortReference]:
+    """Yield the servers in the output of ``ss -lntu`` that listen on all addresses of one port."""
+    for row in (line.split() for line in listing.splitlines()):
+        if len(row) < 5:
+            continue
+        host, _colon, number = row[4].rpartition(":")
+        address, _percent, port = host.partition("%")
+        versions = {"0.0.0.0": (4,), "[::]": (6,), "*": (4, 6)}.get(address)
+        if port and versions and number not in _DHCP_CLIENT_PORTS:
+            yield PortReference(f"ss -lnp --{row[0]} sport {number}", Need.BOTH, frozenset({port}), "", versions)
+
+
+def _dnsmasq_references() -> Iterator[PortReference]:
+    for options in dnsmasq.running_configurations(Path("/proc")):
+        binds = "bind-interfaces" in options or "bind-dynamic" in options
+        need = Need.ADDRESS if binds and "listen-address" not in options else Need.BOTH
+        for option in ("interface", "except-interface"):
+            if option in options:
+                yield PortReference(f"dnsmasq --{option}", need, frozenset(options[option]))
+
+
+def _place(text: str) -> str:
+    return printable_only(text)[:120]

@@ -1,0 +1,72 @@
+"""The rules and services that depend on a port's name, in the listings of other programs."""
+
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.firewall.dnsmasq import read_options
+from flask_hsmx_cluster.firewall.named_ports import (
+    iptables_references,
+    left_behind,
+    nftables_references,
+    routing_references,
+    socket_references,
+)
+
+FROM_LAN = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": "lan0"}}
+
+
+def places(references) -> list[str]:
+    return [reference.place for reference in left_behind(list(references), "lan0", "vm-lan0")]
+
+
+@pytest.mark.parametrize(
+    ("family", "table", "policy", "statement", "matters"),
+    [
+        ("inet", "filter", "drop", "accept", True),
+        ("inet", "filter", "accept", "drop", True),
+        ("inet", "filter", "accept", "accept", False),
+        ("inet", "filter", "drop", "counter", False),
+        ("netdev", "filter", "drop", "accept", False),
+        ("inet", "hsmx_conntrack", "drop", "accept", False),
+    ],
+)
+def test_only_a_rule_with_an_effect_matters(family, table, policy, statement, matters) -> None:
+    where = {"family": family, "table": table}
+    chain = {"chain": {**where, "name": "in", "policy": policy}}
+    rule = {"rule": {**where, "chain": "in", "expr": [FROM_LAN, {statement: None}]}}
+    assert bool(places(nftables_references({"nftables": [{"metainfo": {}}, chain, rule]}))) == matters
+
+
+def test_iptables_rules_without_a_counterpart_are_found() -> None:
+    listing = """*filter
+:FORWARD DROP [0:0]
+-A INPUT -i lan0 -j ACCEPT
+-A INPUT -i vm-lan0 -j ACCEPT
+-A OUTPUT -o lan0 -j LOG
+-A FORWARD -i lan+ -o wan0 -m comment --comment "guests' way" -j ACCEPT
+COMMIT"""
+    assert places(iptables_references(listing, "iptables", 4)) == ["iptables -S FORWARD"]
+
+
+def test_the_firmwares_routing_rules_are_found() -> None:
+    assert places(routing_references("100:\tfrom all iif lan0 lookup 7\n", 4)) == ["ip -4 rule"]
+    assert places(routing_references("1:\tfrom all fwmark 0x48534d58 iif lan0 blackhole\n", 4)) == []
+
+
+def test_servers_on_all_addresses_of_the_port_are_found() -> None:
+    listing = """udp UNCONN 0 0 0.0.0.0%lan0:67 0.0.0.0:*
+udp UNCONN 0 0 0.0.0.0%lan0:68 0.0.0.0:*
+udp UNCONN 0 0 10.0.0.2%lan0:7777 0.0.0.0:*
+tcp LISTEN 0 5 0.0.0.0:80 0.0.0.0:*"""
+    assert places(socket_references(listing)) == ["ss -lnp --udp sport 67"]
+
+
+def test_dnsmasq_options_come_from_the_command_line_and_included_files(tmp_path: Path) -> None:
+    main = tmp_path / "main"
+    main.write_text(f"interface = lan1, lan2 # guests\n#interface=lan3\nconf-dir={tmp_path},*.conf\n")
+    (tmp_path / "more.conf").write_text(f"bind-dynamic\nconf-file={main}\n")
+    (tmp_path / "old.dpkg-old").write_text("interface=lan4\n")
+    options = read_options(["-k", "-ilan0", "--conf-file", str(main)])
+    assert options["interface"] == ["lan0", "lan1", "lan2"]
+    assert "bind-dynamic" in options
