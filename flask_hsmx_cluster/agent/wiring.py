@@ -19,6 +19,7 @@ from ..history.support import Support
 from ..interfaces.manager import InterfaceManager
 from ..interfaces.own_addresses import AddressSetter
 from ..linux.clock import boot_time_s
+from ..networks.manager import NetworksManager
 from ..notify.manager import NotifyManager
 from ..peer import http_client
 from ..peer.invitation import Creator
@@ -113,7 +114,10 @@ class Agent(ABC):
         self._conntrack = ConntrackMonitor(self._cluster, self._rpc, self._services.shown) if self._services else None
         self._notifier = NotifyManager(self._cluster, self._rpc, self.situation)
         self._firewall = FirewallManager(self._cluster, self._rpc, lambda: bool(self._data and self._data.shared))
-        self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
+        self._networks = NetworksManager(self._cluster, self._rpc, soon)
+        self._preflight = LocalPreflight(
+            self._cluster, self._firewall, self._path_mtu, self._data, arbiter, self._networks
+        )
         self._files = FilesManager(self._cluster, self._rpc, files, soon) if files and config.files else None
         data_alarms = self._data.alarms if self._data else list
         self._renewal = RenewalManager(self._cluster, self._rpc, data_alarms, soon)
@@ -134,6 +138,7 @@ class Agent(ABC):
             self._data_admin,
             self._settings,
             self._interfaces,
+            self._networks,
             self._settings.trials,
             self._path_mtu,
             self._firewall,

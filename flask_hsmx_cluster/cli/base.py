@@ -22,6 +22,7 @@ from ..extension import state
 from ..logs import to_journal
 from ..settings import fields, parsing, rules
 from ..settings import model as settings
+from ..settings.warnings import virtual_mac_warnings
 from ..text import status as words
 from ..values import Json
 from ..verbs import Argument
@@ -240,6 +241,8 @@ def print_unconfirmed(waiting: Json | None) -> None:
 def propose(held: Json, wanted: Json, **how: Any) -> Json:
     """Check settings in dict form, propose them to the agent, and return its answer."""
     checked(wanted, held["node_id"])
+    for warning in virtual_mac_warnings(held["settings"], wanted, call):
+        print_finding(Finding(**warning), err=True)
     return call("propose", settings=wanted, base_revision=held["revision"], **how)
 
 

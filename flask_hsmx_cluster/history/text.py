@@ -266,6 +266,7 @@ _KINDS = {
     "rehearsal_stopped": Sentence("Rehearsal stopped"),
     "rehearsal_dismissed": Sentence("Rehearsal alarm dismissed"),
     "rehearsal_window": Sentence("Rehearsal window changed"),
+    "sysctl_restored": Sentence("Kernel settings restored"),
     "firewall_restored": Sentence("Firewall rules restored"),
 }
 _ALARMS = {

@@ -15,6 +15,7 @@ from flask import Flask
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.agent.control_server import ControlServer
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
+from flask_hsmx_cluster.firewall.named_ports import Need, PortReference
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import differences
 
@@ -338,3 +339,15 @@ def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
     ):
         done = app.test_cli_runner().invoke(args=f"cluster {line} --confirm-within 5min".split(), input="pw\n")
         assert "settings confirm" in done.output and unconfirmed(world)["within_s"] == 300, done.output
+
+
+def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
+    client: Any, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dnsmasq = PortReference("dnsmasq --interface", Need.ADDRESS, frozenset({"lan0"}))
+    monkeypatch.setattr("flask_hsmx_cluster.networks.manager.read_references", lambda: [dnsmasq])
+    page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
+    assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"
+    assert not world.a.service.settings()["settings"]["virtual_ips"][0].get("virtual_mac")
+    client.post(f"{PREFIX}/", data={**hidden(page), "action": "apply"})
+    assert world.b.service.settings()["settings"]["virtual_ips"][0]["virtual_mac"]
