@@ -134,7 +134,7 @@ class Core:
         for path in plan.paths:
             self.paths[path.name].path = path
         self.ports = {name: self.ports.get(name) or PortEvidence(name, carrier_since=now) for name in plan.ports}
-        if former.ports != plan.ports:  # causes name ports by their index
+        if (former.ports, former.further_ports) != (plan.ports, plan.further_ports):  # causes name ports by their index
             self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN, CauseKind.ENSLAVED, CauseKind.UNREACHABLE))
         if (former.ports, former.addresses) == (plan.ports, plan.addresses):
             self.alike.add(plan.revision)

@@ -109,6 +109,7 @@ class CauseKind(IntEnum):
     REFUSED = 7  #: its kernel refuses a virtual IP
     ENSLAVED = 8  #: the port is part of a bridge or a bond
     UNREACHABLE = 9  #: the addresses are on the port, and guests get no answer; only an active gateway can tell
+    NO_UPLINK = 10  #: a test packet from the guests' network fails here, and not on the peer
 
 
 #: How much a cause weighs when two gateways' health is compared.
@@ -118,6 +119,7 @@ WEIGHTS = {
     CauseKind.UNSEEN: 100,
     CauseKind.ENSLAVED: 100,
     CauseKind.UNREACHABLE: 50,
+    CauseKind.NO_UPLINK: 50,
     CauseKind.NO_REFERENCE: 20,
     CauseKind.DATABASE: 10,
     CauseKind.SERVICE: 10,
@@ -274,6 +276,7 @@ class Plan:
 
     :param peer: node id of the peer, or "" in a cluster of one.
     :param ports: names of the virtual-IP ports; their order is the same on both gateways.
+    :param further_ports: ports with shared addresses for which a heartbeat has no room. Causes count on through them.
     :param addresses: the virtual IPs on each port, as people read them.
     :param peer_macs: the peer's MAC on each port as it was last known, or b"".
     :param data: the database is shared, too; ``synchronous``: its commits are to wait for the peer.
@@ -298,6 +301,7 @@ class Plan:
     arbiter: ArbiterUse = ArbiterUse.NONE
     preferred: str = ""
     preferred_delay_s: float = 600.0
+    further_ports: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -195,6 +195,7 @@ def _cause_in_words(kind: CauseKind, name: str) -> str:
         CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),
         CauseKind.ENSLAVED: Sentence("%(port)s in a bridge or bond", port=name),
         CauseKind.UNREACHABLE: Sentence("no replies to guests on %(port)s", port=name),
+        CauseKind.NO_UPLINK: Sentence("no way to the internet for guests"),
     }[kind]
 
 
@@ -206,7 +207,7 @@ def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
 
     def describe(cause: Cause) -> str:
         checked = cause.kind is CauseKind.SERVICE
-        names = () if plan is None else plan.checks if checked else plan.ports
+        names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
         return _cause_in_words(cause.kind, names[cause.port] if cause.port < len(names) else number)
 

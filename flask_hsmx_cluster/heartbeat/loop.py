@@ -11,7 +11,7 @@ import logging
 import secrets
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
@@ -207,6 +207,9 @@ class HeartbeatLoop:
     def report_health(self, cause: Cause, bad: bool) -> None:
         if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
             self.call(lambda: self._runtime.tell(events.HealthReport(cause, bad)) if self._runtime else None)
+
+    def report_repair(self, ports: Collection[str]) -> None:
+        self.call(lambda: self._reachability.forget_faults(ports))
 
     def block_return(self, why: str) -> None:
         self.call(lambda: self._runtime.tell(events.ReturnBlocked(why)) if self._runtime else None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
 from itertools import islice
@@ -14,7 +14,7 @@ from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
 from ..decision.tables import MAX_QUESTIONS
 from ..linux.address_lease import SharedAddress, SharedRoute
-from ..linux.netlink import KernelAddress
+from ..linux.netlink import KernelAddress, family_of
 from ..linux.ping import EchoRequest, EchoSocket
 from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
@@ -29,8 +29,13 @@ CLOSED_EVERY = 30
 LOSSY_TICKS = 60
 #: So many checks are made in a second, in turn.
 CHECKS_PER_TICK = 3
+#: So many further ports without carrier count as ill health. A dead trunk must not fill the heartbeat's causes.
+MAX_DEAD_PORTS = 6
+#: A cause names its port in one byte.
+MAX_PORT_INDEX = 255
 #: An address that only a default route leads to. Nothing is sent there.
 _OUTSIDE = IPv4Address("85.85.85.85").packed
+_EVERYWHERE = IPv4Network("0.0.0.0/0")
 
 
 class Pinger:
@@ -105,12 +110,14 @@ class PortFault(NamedTuple):
     """A fault on a port.
 
     :param certain: guests get no answer; otherwise it may be intended.
+    :param is_over: tells a gateway that has become passive whether the fault has ended.
     """
 
     port: str
     text: str
     remedy: str
     certain: bool = True
+    is_over: Callable[[], bool] = lambda: False
 
 
 Check = Callable[[NodeRuntime], PortFault | None]
@@ -147,6 +154,7 @@ class Routing:
         #: None where a fault was seen once only: somebody may just be replacing a route.
         self._faults: dict[Check, PortFault | None] = {}
         self._held = False
+        self._shares_default_route = any(route.destination == _EVERYWHERE for route in lease.routes)
 
     @property
     def uplink(self) -> str:
@@ -163,8 +171,7 @@ class Routing:
         self._checks.rotate(-CHECKS_PER_TICK)
         for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
             fault = check(runtime)
-            port = runtime.core.ports.get(fault.port) if fault else None
-            if fault and (port is None or port.carrier):  # else the cable has its own alarm
+            if fault and _has_carrier(runtime, fault.port):  # else the cable has its own alarm
                 self._faults[check] = fault if check in self._faults else None
             else:
                 self._faults.pop(check, None)
@@ -192,9 +199,12 @@ class Routing:
                 version=version,
                 device=device,
             ),
+            is_over=lambda: bool(forwards(device, version)),
         )
 
     def _default_route(self, runtime: NodeRuntime) -> PortFault | None:
+        if not self._held and self._shares_default_route:
+            return None
         if device := runtime.requests.route_to(_OUTSIDE).device:
             self._uplinks[self._held] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
@@ -208,6 +218,7 @@ class Routing:
                 Sentence(
                     "Add the route again. If you enter it as a shared route, the agent restores it automatically."
                 ),
+                is_over=lambda: self._ports.get(runtime.requests.route_to(_OUTSIDE).device) == port,
             )
         return None
 
@@ -216,7 +227,7 @@ class Routing:
             return None
         fault = None
         for guest in guests:
-            found = runtime.requests.route_to(guest.packed)
+            found = runtime.requests.route_to(guest.packed, address.interface.ip.packed)
             if self._ports.get(found.device) == address.port:
                 return None
             if not found.local:
@@ -234,7 +245,9 @@ class Routing:
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
-                fault = fault or PortFault(address.port, text, _how_to_find(guest), certain)
+                fault = fault or PortFault(
+                    address.port, text, _how_to_find(f"{guest} from {address.interface.ip}"), certain
+                )
         return fault
 
     def _shared_route(self, route: SharedRoute, targets: Samples, runtime: NodeRuntime) -> PortFault | None:
@@ -255,7 +268,9 @@ class Routing:
             text = Sentence(
                 "The shared route to %(destination)s has no effect: %(why)s.", destination=route.destination, why=why
             )
-            fault = fault or PortFault(self._ports[route.index], text, _how_to_find(target), certain=not found.device)
+            fault = fault or PortFault(
+                self._ports[route.index], text, _how_to_find(str(target)), certain=not found.device
+            )
         return fault
 
 
@@ -272,7 +287,12 @@ def _samples(network: IPv4Network | IPv6Network) -> Samples:
     return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
 
 
-def _how_to_find(address: IPv4Address | IPv6Address) -> str:
+def _has_carrier(runtime: NodeRuntime, name: str) -> bool:
+    port = runtime.core.ports.get(name)
+    return port.carrier if port else name in runtime.with_carrier
+
+
+def _how_to_find(address: str) -> str:
     return Sentence(
         "Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.", address=address
     )
@@ -290,11 +310,18 @@ class Reachability:
         #: For shared addresses, this gateway's own address in their network.
         self._sources: dict[SharedAddress, bytes] = {}
         self._lost_own: set[tuple[str, str]] = set()
-        #: Faults from this gateway's last active period, by port. A passive gateway cannot see them end.
+        #: The own addresses at the agent's start. Where their networks overlap a shared one, that is intended.
+        self._original: set[tuple[str, int]] = set()
+        self._overlaps: list[PortFault] = []
+        #: Faults from this gateway's last active period, by port. They stay until they are seen to end.
         self._unreachable: dict[str, PortFault] = {}
 
     def close(self) -> None:
         self._pinger.close()
+
+    def forget_faults(self, ports: Collection[str]) -> None:
+        """Drop the faults that these ports had in the last active period."""
+        self._unreachable = {port: fault for port, fault in self._unreachable.items() if port not in ports}
 
     def tick(self, runtime: NodeRuntime) -> None:
         """Look, and report.
@@ -307,19 +334,20 @@ class Reachability:
             self._runtime, self._routing, self._own = runtime, Routing(runtime), None
         if runtime.reconciler.own != self._own:
             self._take_own_addresses(runtime)
+            self._overlaps = list(self._find_overlaps(runtime))
         self._pinger.tick(runtime, self._sources)
-        faults = [*_mute_ports(runtime, self._routing.uplink), *self._routing.tick(runtime)]
+        faults = [*_mute_ports(runtime, self._routing.uplink), *self._routing.tick(runtime), *self._overlaps]
         enslaved = [port for port in runtime.enslaved if any(held.port == port for held in runtime.lease.addresses)]
         ill = [(CauseKind.ENSLAVED, port) for port in enslaved]
         if runtime.holds():
             self._unreachable = {fault.port: fault for fault in faults if fault.certain and fault.port not in enslaved}
             ill += [(CauseKind.UNREACHABLE, port) for port in self._unreachable]
-        self.alarms = list(self._alarms(runtime, faults, enslaved))
-        core = runtime.core
-        causes = {Cause(kind, core.plan.ports.index(port)) for kind, port in ill if port in core.plan.ports}
-        before = {cause for cause in core.health.causes if cause.kind in (CauseKind.ENSLAVED, CauseKind.UNREACHABLE)}
-        for cause in sorted(causes | before):
-            runtime.tell(events.HealthReport(cause, cause in causes))
+        elif self._unreachable:
+            self.forget_faults([port for port, fault in self._unreachable.items() if fault.is_over()])
+        dead = [port for port in runtime.core.plan.further_ports if port not in runtime.with_carrier]
+        ill += [(CauseKind.NO_CARRIER, port) for port in dead[:MAX_DEAD_PORTS]]
+        self.alarms = [*self._alarms(runtime, faults, enslaved), *_carrier_alarms(runtime, dead)]
+        _report_health(runtime, ill)
 
     def _take_own_addresses(self, runtime: NodeRuntime) -> None:
         self._own, before = runtime.reconciler.own, self._sources
@@ -334,6 +362,22 @@ class Reachability:
         runtime.stale |= any(address.switched for address in lost)  # shared routes move to the virtual MAC's device
         self._lost_own |= {(address.port, str(address.network)) for address in lost}
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
+
+    def _find_overlaps(self, runtime: NodeRuntime) -> Iterator[PortFault]:
+        """Yield the parts of shared networks that a new address of another interface draws away, as containers do."""
+        own = runtime.reconciler.own
+        if not self._original:
+            self._original = {(address.address, address.prefixlen) for address in own}
+        links = {runtime.link_index[path.ends.device] for path in runtime.udp.values()}
+        for added in own:
+            if (added.address, added.prefixlen) in self._original or added.device in links:
+                continue
+            part = ip_interface(str(added)).network
+            for shared in runtime.lease.networks:
+                is_elsewhere = added.device not in (shared.index, runtime.link_index[shared.port])
+                is_inside = shared.network and part[0] in shared.network and part.prefixlen > shared.network.prefixlen
+                if is_elsewhere and is_inside and part.num_addresses > 1:
+                    yield _overlap(runtime, shared, added)
 
     def _alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
@@ -382,6 +426,49 @@ class Reachability:
                     "Restore the address: this gateway uses it to check the other gateway. If you removed "
                     "it on purpose, restart the agent."
                 ),
+            )
+
+
+def _overlap(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
+    """Return the fault of an overlapping address. It is certain if guests are known in that part."""
+    part = ip_interface(str(added)).network
+    guests = runtime.requests.neighbours(shared.index, family_of(part[0].packed))
+    return PortFault(
+        shared.port,
+        Sentence(
+            "Another interface has the address %(address)s, so replies to a part of %(network)s do not reach guests.",
+            address=str(added),
+            network=shared.network,
+        ),
+        Sentence("Give that interface another network. If the overlap is intended, restart the agent."),
+        certain=any(ip_address(guest) in part for guest in guests),
+        is_over=lambda: all(own.address != added.address for own in runtime.requests.addresses()),
+    )
+
+
+def _report_health(runtime: NodeRuntime, ill: list[tuple[CauseKind, str]]) -> None:
+    """Report these faults of ports to the decision core, and the end of all others that it does not see itself."""
+    core = runtime.core
+    ports = core.plan.ports + core.plan.further_ports
+    causes = {Cause(kind, min(ports.index(port), MAX_PORT_INDEX)) for kind, port in ill if port in ports}
+    before = {
+        cause
+        for cause in core.health.causes
+        if cause.kind in (CauseKind.ENSLAVED, CauseKind.UNREACHABLE)
+        or (cause.kind is CauseKind.NO_CARRIER and cause.port >= len(core.plan.ports))
+    }
+    for cause in sorted(causes | before):
+        runtime.tell(events.HealthReport(cause, cause in causes))
+
+
+def _carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
+    for name in dead:
+        if name not in runtime.missing:
+            yield Alarm(
+                f"carrier_{name}",
+                "critical",
+                Sentence("Interface %(name)s has no carrier.", name=name),
+                Sentence("Check its cable and switch port."),
             )
 
 

@@ -143,6 +143,7 @@ class NodeRuntime:
         self.reconciler = Reconciler(self.requests, self.lease, self.writer)
         #: The kind of device that a port is part of, by port.
         self.enslaved: dict[str, str] = {}
+        self.with_carrier: set[str] = set()
         self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # not probed yet, which is not a fault
@@ -272,6 +273,7 @@ class NodeRuntime:
             if known == link.device:
                 self.tell(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
                 if kind == RTM_DELLINK:
+                    self.with_carrier.discard(name)
                     self.stale = True
                 else:
                     self.take_link(name, link)
@@ -282,7 +284,11 @@ class NodeRuntime:
             self.stale |= any(device == link.device for device, _address in self.lease.keys)
 
     def take_link(self, name: str, link: KernelLink) -> None:
-        """Record a port's master device and MAC."""
+        """Record a port's carrier, master device and MAC."""
+        if link.carrier:
+            self.with_carrier.add(name)
+        else:
+            self.with_carrier.discard(name)
         self.enslaved.pop(name, None)
         if link.part_of:
             self.enslaved[name] = link.part_of

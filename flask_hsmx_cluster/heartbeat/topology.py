@@ -116,8 +116,8 @@ def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
 def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return by which addresses each port is watched, in an order that is the same on both gateways.
 
-    A port is watched by its virtual IPs, else its first network, else its first alias. Only as many ports as fit in a
-    heartbeat are watched. The core's work therefore does not grow with the number of aliases.
+    A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
+    ports as fit in a heartbeat, so its work is bounded. :mod:`.reachability` watches the further ports.
     """
     virtual = {vip.address for vip in settings.virtual_ips}
     ports = list(shared_by_port(settings).items())[:MAX_PORTS]
@@ -232,6 +232,7 @@ def core_plan(
             *(Path(path.name, "ethernet", path.port) for path in ethernet_paths(membership)),
         ),
         ports=ports,
+        further_ports=tuple(shared_by_port(settings))[len(ports) :],
         addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
         timing=timing_of(settings.advanced),
         revision=membership.revision,

@@ -36,8 +36,9 @@ _SO_DETACH_FILTER = 27
 _ATTRIBUTE = struct.Struct("=HH")
 _ADDRESS = struct.Struct("=BBBBI")
 _LINK = struct.Struct("=BxHiII")
-_ROUTE = struct.Struct("=BB5xB4x")
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTN_LOCAL = 1, 4, 5, 2
+_ROUTE = struct.Struct("=BBB4xB4x")
+_RTA_DST, _RTA_SRC, _RTA_IIF, _RTA_OIF, _RTA_GATEWAY, _RTA_PREFSRC = 1, 2, 3, 4, 5, 7
+_RTN_LOCAL = 2
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_LINKINFO, _IFLA_INFO_SLAVE_KIND = 1, 3, 18, 4
 _IFF_UP, _IFF_LOWER_UP = 0x1, 0x10000
 _LIFETIMES = struct.Struct("=II")
@@ -79,6 +80,10 @@ NLMSG_ERROR, NLMSG_DONE = 2, 3
 RTM_NEWLINK, RTM_DELLINK, RTM_GETLINK = 16, 17, 18
 RTM_NEWADDR, RTM_DELADDR, RTM_GETADDR = 20, 21, 22
 RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE = 24, 25, 26
+RTM_NEWNEIGH, RTM_GETNEIGH = 28, 30
+NDA_DST, NDA_LLADDR = 1, 2
+#: ``struct ndmsg``: family, interface index and state.
+NEIGHBOUR = struct.Struct("=B3xiH2x")
 
 
 class KernelAddress(NamedTuple):
@@ -105,11 +110,13 @@ class KernelRoute(NamedTuple):
     :param device: index of the outgoing interface; 0 if packets are discarded.
     :param local: the address belongs to this machine.
     :param via: the packed next hop, or b"".
+    :param source: the packed address that this machine would send from, or b"".
     """
 
     device: int
     local: bool = False
     via: bytes = b""
+    source: bytes = b""
 
 
 class KernelLink(NamedTuple):
@@ -134,6 +141,21 @@ def encode(message: Any, kind: int, flags: int) -> bytearray:
     message["header"]["flags"] = flags | NLM_F_REQUEST
     message.encode()
     return bytearray(message.data)
+
+
+def pack_request(kind: int, flags: int, body: bytes) -> bytearray:
+    """Return a message like :func:`encode`, without pyroute2's cost."""
+    return bytearray(_HEADER.pack(_HEADER.size + len(body), kind, flags | NLM_F_REQUEST, 0, 0) + body)
+
+
+def attribute(kind: int, value: bytes) -> bytes:
+    """Return an attribute with its header and padding."""
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def family_of(address: bytes) -> int:
+    """Return the address family of a packed address."""
+    return socket.AF_INET if len(address) == 4 else socket.AF_INET6
 
 
 def messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
@@ -257,21 +279,53 @@ class RequestSocket:
         found = (kernel_address(body) for body in self._bodies(AddressMessage(), RTM_GETADDR))
         return [address for address in found if address]
 
-    def route_to(self, address: bytes) -> KernelRoute:
+    def route_to(self, address: bytes, source: bytes = b"", incoming: int = 0) -> KernelRoute:
         """Look up the route to a packed address, including policy rules.
+
+        :param source: the packet's source. Without ``incoming``, it must be an address of this machine.
+        :param incoming: index of the interface on which a packet to be forwarded arrives.
+        :raises NetworkError: the kernel did not answer.
+        """
+        request = _ROUTE.pack(family_of(address), 8 * len(address), 8 * len(source), 0) + attribute(_RTA_DST, address)
+        if source:
+            request += attribute(_RTA_SRC, source)
+        if incoming:
+            request += attribute(_RTA_IIF, incoming.to_bytes(4, sys.byteorder))
+        replies = self.query(RTM_GETROUTE, request)
+        return _kernel_route(replies[0]) if replies else KernelRoute(0)
+
+    def neighbours(self, device: int, family: int) -> list[bytes]:
+        """Return the packed addresses that have answered on a device.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        addresses = []
+        for body in self.query(RTM_GETNEIGH, NEIGHBOUR.pack(family, 0, 0), dump=True):
+            _family, index, _state = NEIGHBOUR.unpack_from(body)
+            attrs = attributes(body[NEIGHBOUR.size :])
+            if index == device and NDA_LLADDR in attrs:
+                addresses.append(attrs[NDA_DST])
+        return addresses
+
+    def query(self, kind: int, request: bytes, dump: bool = False) -> list[memoryview]:
+        """Return the bodies of the replies to a request; none if the kernel refuses it.
 
         :raises NetworkError: the kernel did not answer.
         """
         self._sequence = (self._sequence + 1) & 0x7FFFFFFF
-        family = socket.AF_INET if len(address) == 4 else socket.AF_INET6
-        asked = _ROUTE.pack(family, 8 * len(address), 0) + _ATTRIBUTE.pack(4 + len(address), _RTA_DST) + address
-        header = _HEADER.pack(_HEADER.size + len(asked), RTM_GETROUTE, NLM_F_REQUEST, self._sequence, 0)
+        flags = NLM_F_REQUEST | (NLM_F_DUMP if dump else 0)
+        replies: list[memoryview] = []
         try:
-            self._socket.send(header + asked)
+            self._socket.send(_HEADER.pack(_HEADER.size + len(request), kind, flags, self._sequence, 0) + request)
             while True:
-                for kind, sequence, body in messages(self._socket.recv(_RECEIVE_ONE)):
-                    if sequence == self._sequence:
-                        return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
+                for reply_kind, sequence, body in messages(self._socket.recv(_RECEIVE if dump else _RECEIVE_ONE)):
+                    if sequence != self._sequence:
+                        continue
+                    if reply_kind in (NLMSG_ERROR, NLMSG_DONE):
+                        return replies
+                    if not dump:
+                        return [body]
+                    replies.append(body)
         except OSError as error:
             raise NetworkError(
                 Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
@@ -302,10 +356,10 @@ def kernel_link(body: memoryview) -> KernelLink | None:
 
 
 def _kernel_route(body: memoryview) -> KernelRoute:
-    _family, _prefixlen, kind = _ROUTE.unpack_from(body)
+    _family, _prefixlen, _source_length, kind = _ROUTE.unpack_from(body)
     attrs = attributes(body[_ROUTE.size :])
     device = int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder)
-    return KernelRoute(device, kind == _RTN_LOCAL, attrs.get(_RTA_GATEWAY, b""))
+    return KernelRoute(device, kind == _RTN_LOCAL, attrs.get(_RTA_GATEWAY, b""), attrs.get(_RTA_PREFSRC, b""))
 
 
 def kernel_address(body: memoryview) -> KernelAddress | None:

@@ -23,6 +23,7 @@ _SOURCE_PORT = 61999
 #: Offsets of the token in an IPv4 or IPv6 reply: the echo's id and sequence, or TCP's acknowledgement number.
 _TOKEN_AT = (24, 28, 44, 48)
 _MAX_ANSWERS = 512
+_DONT_FRAGMENT = 0x4000
 
 
 class EchoRequest(NamedTuple):
@@ -93,14 +94,23 @@ def packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[i
 
 
 def _ip(question: EchoRequest, protocol: int, payload: bytes) -> tuple[int, bytes]:
-    """Return the EtherType and the packet, with its checksums."""
-    ends = question.source + question.target
+    if len(question.target) == 16:
+        return _ETH_IPV6, ip_packet(question.source, question.target, protocol, payload, hops=255)
+    return _ETH_IPV4, ip_packet(question.source, question.target, protocol, payload, hops=64)
+
+
+def ip_packet(
+    source: bytes, target: bytes, protocol: int, payload: bytes, hops: int, may_fragment: bool = True
+) -> bytes:
+    """Return an ICMP or TCP packet between packed addresses, with its checksums."""
+    ends = source + target
     pseudo_header = b"" if protocol == socket.IPPROTO_ICMP else ends + struct.pack("!HH", protocol, len(payload))
     payload = _with_checksum(payload, 16 if protocol == socket.IPPROTO_TCP else 2, pseudo_header)
-    if len(question.target) == 16:
-        return _ETH_IPV6, struct.pack("!IHBB", 6 << 28, len(payload), protocol, 255) + ends + payload
-    header = struct.pack("!BxH4xBB2x", 0x45, 20 + len(payload), 64, protocol) + ends
-    return _ETH_IPV4, _with_checksum(header, 10) + payload
+    if len(target) == 16:
+        return struct.pack("!IHBB", 6 << 28, len(payload), protocol, hops) + ends + payload
+    flags = 0 if may_fragment else _DONT_FRAGMENT
+    header = struct.pack("!BxH2xHBB2x", 0x45, 20 + len(payload), flags, hops, protocol) + ends
+    return _with_checksum(header, 10) + payload
 
 
 def _with_checksum(data: bytes, at: int, before: bytes = b"") -> bytes:

@@ -374,7 +374,7 @@ class Machine:
         """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
         return bool(self.own_address) or (self.leased_route and self.holds())
 
-    def route_to(self, address: bytes) -> SimpleNamespace:
+    def route_to(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
         return SimpleNamespace(device=DEVICE if ip_address(address) in GUESTS and self.routed() else 0, local=False)
 
     def addresses(self) -> list[KernelAddress]:

@@ -28,7 +28,7 @@ class Gateway:
         runtime.lease.addresses = runtime.lease.networks = [SHARED]
         runtime.lease.routes = []
         runtime.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
-        runtime.requests.route_to = lambda to: self.route(to) if to[0] == 10 else self.default
+        runtime.requests.route_to = lambda to, source=b"": self.route(to) if to[0] == 10 else self.default
         self.default = KernelRoute(9)
         runtime.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
@@ -190,3 +190,37 @@ def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addres
     gateway.runtime.enslaved = {"lan0": "bridge", "sync0": "bond"}
     assert gateway.tick(1) == "Interface lan0 is part of a bridge, so guests cannot reach its addresses."
     assert gateway.core.health.causes == {Cause(CauseKind.ENSLAVED)}
+
+
+def test_a_port_beyond_the_heartbeats_counts_while_it_has_no_carrier(gateway):
+    gateway.core.plan = replace(gateway.core.plan, further_ports=("lan8", "lan9"))
+    gateway.runtime.with_carrier = {"lan8"}
+    assert gateway.tick(1) == "Interface lan9 has no carrier."
+    assert gateway.core.health.causes == {Cause(CauseKind.NO_CARRIER, 2)}
+    gateway.runtime.with_carrier.add("lan9")
+    assert not gateway.tick(1)
+    assert gateway.core.health.recovering(Cause(CauseKind.NO_CARRIER, 2))
+
+
+def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
+    gateway.be(Role.ACTIVE)
+    gateway.tick(2)
+    gateway.forwards = False
+    gateway.tick(2)
+    gateway.be(Role.PASSIVE, holds=True)
+    assert "Found while this gateway was active" in gateway.tick(2)
+    gateway.forwards = True
+    assert not gateway.tick(2)
+
+
+@pytest.mark.parametrize(("guest", "moves"), [("10.0.0.200", True), ("10.0.0.7", False)])
+def test_a_new_network_inside_a_shared_one_moves_the_role_if_guests_are_there(gateway, guest, moves):
+    gateway.be(Role.ACTIVE)
+    gateway.tick(1)
+    reconciler, before = gateway.runtime.reconciler, gateway.runtime.reconciler.own
+    gateway.runtime.requests.neighbours = lambda device, family: [ip_address(guest).packed]
+    reconciler.own = [*before, KernelAddress(7, "10.0.0.193", 26, None)]
+    assert "10.0.0.193/26" in gateway.tick(1)
+    assert bool(gateway.core.health.causes) == moves
+    reconciler.own = before
+    assert not gateway.tick(1)

@@ -1,0 +1,95 @@
+"""Alarms and proofs about the guests' paths, in words."""
+
+from __future__ import annotations
+
+from ..alarms import Alarm
+from ..sentence import Sentence, joined
+from .model import GuestPath, Step, Trace
+
+_REMEDIES = {
+    Step.CARRIER: Sentence("Check its cable and switch port."),
+    Step.ROUTER: Sentence("Check the router, the way to it, and `ip neighbour` for a wrong permanent entry."),
+    Step.ROUTE: Sentence("Check the default route, `ip rule`, and the settings `forwarding` and `rp_filter`."),
+    Step.LOCAL_ROUTE: Sentence("Check the routes, `ip rule` and the firewall."),
+    Step.ARP: Sentence("Check the settings `arp_ignore`, `arp_filter` and `rp_filter`, and the firewall."),
+    Step.FORWARD: Sentence("Check the firewall, `ip rule` and the uplink's MTU."),
+    Step.NAT: Sentence("Check the firewall's rules for NAT and connection tracking."),
+    Step.UPLINK_ARP: Sentence("Check the address in the NAT rule, and the setting `arp_ignore`."),
+    Step.REPLY: Sentence("Check the firewall, `ip rule`, the MTU, and the uplink's `forwarding` and `rp_filter`."),
+    Step.PING: Sentence("Check the firewall and the MTU."),
+    Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
+}
+#: Faults that a site may cause on purpose.
+_MAY_BE_INTENDED = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT, Step.UPLINK_ARP, Step.REPLY, Step.PING})
+
+
+def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
+    network, port, uplink = str(path.address.network), path.port, trace.uplink
+    match step:
+        case Step.CARRIER:
+            return Sentence("The uplink %(uplink)s has no carrier.", uplink=uplink)
+        case Step.ROUTER:
+            return Sentence("The router on the uplink %(uplink)s does not answer.", uplink=uplink)
+        case Step.ROUTE:
+            return Sentence("The kernel does not route packets from %(network)s to the uplink.", network=network)
+        case Step.LOCAL_ROUTE:
+            return Sentence("Packets to %(network)s do not leave through %(port)s.", network=network, port=port)
+        case Step.ARP:
+            return Sentence("The kernel does not answer ARP or neighbour discovery on %(port)s.", port=port)
+        case Step.FORWARD:
+            return Sentence(
+                "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
+            )
+        case Step.NAT:
+            return Sentence(
+                "A test packet from %(network)s leaves through %(uplink)s without NAT.", network=network, uplink=uplink
+            )
+        case Step.UPLINK_ARP:
+            return Sentence("The kernel does not answer ARP for the NAT address on %(uplink)s.", uplink=uplink)
+        case Step.REPLY:
+            return Sentence(
+                "A test reply from %(uplink)s does not get through to %(network)s.", network=network, uplink=uplink
+            )
+        case Step.PING:
+            return Sentence("Pings and TCP port 80 from %(network)s get no answer.", network=network)
+        case Step.PEER:
+            return Sentence("The active gateway does not answer on %(port)s.", port=port)
+
+
+def describe_success(path: GuestPath, trace: Trace) -> str:
+    """Say how far the test packets of a path without a fault have come."""
+    network, uplink = str(path.address.network), trace.uplink
+    if trace.results.get(Step.REPLY):
+        return Sentence(
+            "A test packet from %(network)s left through %(uplink)s, and a test reply came back.",
+            network=network,
+            uplink=uplink,
+        )
+    if trace.results.get(Step.ROUTE):
+        return Sentence(
+            "Packets from %(network)s are routed to %(uplink)s. The firewall stops test packets, as a captive portal "
+            "does, so forwarding and NAT were not seen.",
+            network=network,
+            uplink=uplink,
+        )
+    if path.dials and trace.results.get(Step.CARRIER):
+        return Sentence("The uplink %(uplink)s has a carrier. Only the active gateway can test PPPoE.", uplink=uplink)
+    return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
+
+
+def alarm_of(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than_peer: bool) -> Alarm:
+    problem = describe_failure(step, path, trace)
+    if active:
+        text = Sentence("Guests on %(port)s are not served: %(problem)s", port=path.port, problem=problem)
+    else:
+        text = Sentence(
+            "This gateway could not serve guests on %(port)s after a failover: %(problem)s",
+            port=path.port,
+            problem=problem,
+        )
+    remedy = [_REMEDIES[step]]
+    if active and not worse_than_peer:
+        remedy.append(Sentence("There is no failover unless the other gateway passes this test."))
+    if step in _MAY_BE_INTENDED and not worse_than_peer:
+        remedy.append(Sentence("If you changed this on both gateways on purpose, restart both agents."))
+    return Alarm(f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, joined(remedy))

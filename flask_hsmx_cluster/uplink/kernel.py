@@ -1,0 +1,130 @@
+"""What a trace asks of the kernel: devices, neighbours, and the routes that a passive gateway lacks."""
+
+from __future__ import annotations
+
+import struct
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from ..linux.netlink import (
+    NDA_DST,
+    NDA_LLADDR,
+    NEIGHBOUR,
+    NLM_F_CREATE,
+    NLM_F_REPLACE,
+    RTM_DELROUTE,
+    RTM_GETLINK,
+    RTM_GETNEIGH,
+    RTM_GETROUTE,
+    RTM_NEWNEIGH,
+    RTM_NEWROUTE,
+    KernelLink,
+    RequestSocket,
+    attribute,
+    attributes,
+    family_of,
+    kernel_link,
+    pack_request,
+)
+
+#: Identifies the host routes for test packets (``ip route show proto 75``).
+ROUTE_PROTOCOL = 75
+# From linux/rtnetlink.h and linux/neighbour.h.
+_NUD_INCOMPLETE, _NUD_FAILED, _NUD_NOARP, _NUD_PERMANENT = 0x01, 0x20, 0x40, 0x80
+_RTA_DST, _RTA_OIF, _RTA_PRIORITY = 1, 4, 6
+_MAIN_TABLE, _SCOPE_LINK, _UNICAST, _RTM_F_CLONED = 254, 253, 1, 0x200
+_IFLA_IFNAME = 3
+_LINK = struct.Struct("=4xi8x")
+_ROUTE = struct.Struct("=BB2xBBBBI")
+#: The value of ``arp_ignore`` with which the kernel answers no request.
+_IGNORE_ALL = 8
+
+
+class Neighbour(NamedTuple):
+    """An entry of the ARP or neighbour cache.
+
+    :param permanent_mac: the MAC that somebody has entered, which the kernel never checks; else b"".
+    :param unanswered: the kernel has asked for it in vain.
+    """
+
+    permanent_mac: bytes = b""
+    unanswered: bool = False
+
+
+class Kernel:
+    """Serves one trace. Addresses are packed. A silent kernel raises :class:`NetworkError`."""
+
+    def __init__(self, requests: RequestSocket) -> None:
+        self._requests = requests
+        self._links: dict[str | int, KernelLink] = {}
+        self.route_to = requests.route_to
+
+    def link(self, device: str | int) -> KernelLink | None:
+        """Return a device by its name or index, as it was when first asked for; None if there is none."""
+        if device in self._links:
+            return self._links[device]
+        if isinstance(device, int):
+            request = _LINK.pack(device)
+        else:
+            request = _LINK.pack(0) + attribute(_IFLA_IFNAME, device.encode() + b"\0")
+        replies = self._requests.query(RTM_GETLINK, request)
+        link = kernel_link(replies[0]) if replies else None
+        if link is not None:
+            self._links[link.name] = self._links[link.device] = link
+        return link
+
+    def neighbour(self, address: bytes, device: int) -> Neighbour:
+        request = NEIGHBOUR.pack(family_of(address), device, 0) + attribute(NDA_DST, address)
+        for body in self._requests.query(RTM_GETNEIGH, request):
+            state = NEIGHBOUR.unpack_from(body)[2]
+            if state & _NUD_PERMANENT:
+                return Neighbour(attributes(body[NEIGHBOUR.size :]).get(NDA_LLADDR, b""))
+            return Neighbour(unanswered=bool(state & (_NUD_INCOMPLETE | _NUD_FAILED)))
+        return Neighbour()
+
+    def absorb(self, address: bytes, link: KernelLink) -> None:
+        """Send packets for an address that nobody has to the port's own MAC, so that the switch discards them.
+
+        The kernel does not check such an entry, and forgets it when it is no longer used.
+        """
+        body = NEIGHBOUR.pack(family_of(address), link.device, _NUD_NOARP)
+        body += attribute(NDA_DST, address) + attribute(NDA_LLADDR, link.mac)
+        self._requests.attempt([pack_request(RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)])
+
+    def has_route_before(self, address: bytes, prefixlen: int, metric: int) -> bool:
+        """Return whether the main table has a route to an address that would win against one with these values."""
+        request = _ROUTE.pack(family_of(address), 0, 0, 0, 0, 0, 0)
+        for body in self._requests.query(RTM_GETROUTE, request, dump=True):
+            _family, length, table, protocol, _scope, _kind, flags = _ROUTE.unpack_from(body)
+            if table != _MAIN_TABLE or length < prefixlen or protocol == ROUTE_PROTOCOL or flags & _RTM_F_CLONED:
+                continue
+            values = attributes(body[_ROUTE.size :])
+            difference = int.from_bytes(values.get(_RTA_DST, b"")) ^ int.from_bytes(address)
+            if difference >> (8 * len(address) - length):
+                continue
+            if length > prefixlen or int.from_bytes(values.get(_RTA_PRIORITY, b""), sys.byteorder) <= metric:
+                return True
+        return False
+
+    @contextmanager
+    def host_route(self, address: bytes, device: int) -> Iterator[None]:
+        """Route one address to a device for a while. If the kernel refuses, the test packet shows it."""
+        body = _ROUTE.pack(family_of(address), 8 * len(address), _MAIN_TABLE, ROUTE_PROTOCOL, _SCOPE_LINK, _UNICAST, 0)
+        body += attribute(_RTA_DST, address) + attribute(_RTA_OIF, device.to_bytes(4, sys.byteorder))
+        self._requests.attempt([pack_request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)])
+        try:
+            yield
+        finally:
+            self._requests.attempt([pack_request(RTM_DELROUTE, 0, body)])
+
+
+def would_answer_arp(port: str) -> bool:
+    """Return whether a port without an address would answer ARP if it had one."""
+    try:
+        values = [int(Path("/proc/sys/net/ipv4/conf", name, "arp_ignore").read_bytes()) for name in ("all", port)]
+    except OSError:  # the port has no IPv4, as with an MTU below 68
+        return False
+    return max(values) != _IGNORE_ALL

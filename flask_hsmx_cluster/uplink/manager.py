@@ -1,0 +1,292 @@
+"""Traces the guests' paths in turn, and reports ill health if the other gateway passes a test that this one fails."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+from .. import values
+from ..agent.cluster import Cluster
+from ..agent.manager import Manager
+from ..agent.scheduler import Periodic
+from ..alarms import Alarm, AlarmRegistry
+from ..decision.health import BETTER_AFTER_S
+from ..decision.model import Cause, CauseKind
+from ..errors import ClusterError, RequestRefused
+from ..heartbeat.topology import shared_by_port
+from ..linux.clock import boot_time_s
+from ..linux.injection import CannotInject
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..readiness import MAX_AGE_S, Proof
+from ..sentence import Sentence
+from ..services.participant_config import stated_by
+from ..settings.model import Settings
+from .findings import alarm_of, describe_failure, describe_success
+from .model import Step, Trace, paths_of
+from .tracer import Tracer
+from .watch import PathReport, PathWatch
+
+UPLINK_JOB = "uplink"
+#: Period of the job, and its period while a path is undecided, s.
+TRACE_INTERVAL_S, RETRACE_INTERVAL_S = 10.0, 1.0
+#: While a proof fails and is read, the job runs this often, s.
+REPAIR_INTERVAL_S = 2.0
+#: The decision core believes a recovery once it has been reported for a while. It is repeated this long, s.
+RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * BETTER_AFTER_S
+#: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
+RUNS_PER_CYCLE = 3
+#: Paths traced in one run: those that are due, those with a failure, and those not yet traced in this role.
+MAX_DUE, MAX_FAILING, MAX_UNTRACED = 4, 2, 32
+#: Services and hooks may need this long after a change of role, s.
+SETTLE_DELAY_S = 10.0
+#: The peer traces the failing paths before it answers, s.
+PEER_TIMEOUT_S = 8.0
+#: News is offered again after this time if the peer did not take it, s.
+NEWS_RETRY_INTERVAL_S = 30.0
+
+
+@dataclass(frozen=True)
+class Report:
+    """The request and the reply of the peer verb ``uplink``.
+
+    :param revision: of the settings that the paths belong to.
+    :param retrace: the keys of paths that the receiver traces before it answers.
+    """
+
+    revision: int
+    paths: tuple[PathReport, ...]
+    retrace: Annotated[tuple[str, ...], values.max_length(MAX_FAILING)] = ()
+
+
+class UplinkManager(Manager):
+    """:param soon: runs a job now."""
+
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, tracer: Tracer, soon: Callable[[str], None]) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._tracer = tracer
+        self._soon = soon
+        self.registry = AlarmRegistry(cluster.store.record)
+        self._lock = threading.Lock()  # held while paths are traced or changed, never while the peer is asked
+        self._settings: Settings | None = None
+        self._revision = 0
+        self._role = "standalone"
+        self._settled_at = 0.0
+        self._watches: dict[str, PathWatch] = {}
+        self._ports: tuple[str, ...] = ()
+        self._carriers: dict[str, tuple[bool, float]] = {}  # by port, with the time of the observation
+        self._problem: ClusterError | None = None
+        self._news_at = 0.0
+        self._checked_at = 0.0
+        self._recovered_at = 0.0
+        rpc.handle("uplink", lambda _sender, request: self._answer(request))
+
+    def periodic_jobs(self) -> Periodic:
+        return {UPLINK_JOB: (self._period_s, self.check)}
+
+    def _period_s(self) -> float:
+        undecided = any(watch.is_undecided for watch in self._watches.values())
+        is_recovering = boot_time_s() < self._recovered_at and not any(watch.fault for watch in self._watches.values())
+        if undecided or is_recovering:
+            return RETRACE_INTERVAL_S
+        if any(watch.is_provisional for watch in self._watches.values()):
+            return max(RETRACE_INTERVAL_S, self._settled_at - boot_time_s())
+        return TRACE_INTERVAL_S
+
+    def check(self) -> str:
+        """Trace the next paths, compare faults with the peer, and report the result to the decision core."""
+        self._checked_at = math.inf  # while it runs
+        try:
+            return self._check()
+        finally:
+            self._checked_at = boot_time_s()
+
+    def _check(self) -> str:
+        with self._lock:
+            self._follow_cluster()
+            traced = self._next_watches()
+            self._check_carriers()
+            for watch in traced:
+                self._trace(watch)
+        self._consult_peer([watch for watch in traced if watch.fault is not None][:MAX_FAILING])
+        watches = self._watches.values()
+        worse = any(watch.is_worse_than_peer for watch in watches)
+        if worse:
+            self._recovered_at = boot_time_s() + RECOVERY_DELAY_S
+        self._cluster.heartbeat.report_health(Cause(CauseKind.NO_UPLINK), worse)
+        self.update_alarms()
+        return f"{sum(watch.fault is not None for watch in watches)} of {len(watches)} networks fail"
+
+    def alarms(self) -> Iterator[Alarm]:
+        if self._problem is not None:
+            text = Sentence("The guests' way to the internet cannot be tested. %(why)s", why=self._problem.message)
+            yield Alarm("uplink", "warning", text, self._problem.remedy)
+        for watch in self._watches.values():
+            # A port with shared addresses has its own alarm for the carrier.
+            if (fault := watch.fault) and not (fault is Step.CARRIER and watch.trace.uplink in self._ports):
+                yield alarm_of(fault, watch.path, watch.trace, self._role == "active", watch.is_worse_than_peer)
+
+    def proofs(self) -> Iterator[Proof]:
+        role, heads = self._cluster.role(), self._cluster.heads()
+        is_current = role == self._role and (heads is None or heads.applied.number == self._revision)
+        if not is_current or self._awaits_repair():
+            self._soon(UPLINK_JOB)
+        if role != "passive":
+            return
+        if is_current:
+            yield from map(self._port_proof, self._ports)
+        yield self._uplink_proof(is_current)
+
+    def _awaits_repair(self) -> bool:
+        """Return whether a proof fails and is worth another try, because somebody is asking for it."""
+        lacks_carrier = not all(carrier for carrier, _at in self._carriers.values())
+        fails = lacks_carrier or any(watch.failure for watch in self._watches.values())
+        return fails and boot_time_s() - self._checked_at >= REPAIR_INTERVAL_S
+
+    def _port_proof(self, port: str) -> Proof:
+        subject = Sentence("Interface %(device)s", device=port)
+        carrier, observed_at = self._carriers.get(port, (False, None))
+        if carrier:
+            text = Sentence("Interface %(name)s has a carrier.", name=port)
+        else:
+            text = Sentence("Interface %(name)s has no carrier.", name=port)
+        return Proof(f"port_{port}", subject, carrier, text, observed_at)
+
+    def _uplink_proof(self, is_current: bool) -> Proof:
+        """Return one proof for all paths: the first failure, else the path that was seen least far."""
+        subject, watches = Sentence("Way to the internet"), list(self._watches.values())
+        times = [watch.traced_at for watch in watches if watch.traced_at is not None]
+        if not is_current or len(times) < len(watches):
+            return Proof("uplink", subject, text=Sentence("The way to the internet has not been tested yet."))
+        times += [observed_at for _carrier, observed_at in self._carriers.values()]
+        observed_at = min(times, default=None)
+        max_age_s = MAX_AGE_S + 2 * TRACE_INTERVAL_S * max(RUNS_PER_CYCLE, len(watches) / MAX_DUE)
+        for watch in watches:
+            if step := watch.failure:
+                text = describe_failure(step, watch.path, watch.trace)
+                return Proof("uplink", subject, False, text, observed_at, max_age_s)
+        if self._problem is not None:  # this must not forbid every failover; the alarm names it
+            text = self._problem.message
+        elif watches:
+            routed = [watch for watch in watches if watch.trace.results.get(Step.ROUTE)]
+            weakest = min(routed or watches, key=lambda watch: watch.trace.results.get(Step.REPLY, False))
+            text = describe_success(weakest.path, weakest.trace)
+        else:
+            text = Sentence("No shared network lies behind an uplink, so none was tested.")
+        return Proof("uplink", subject, True, text, observed_at, max_age_s)
+
+    # -- tracing ----------------------------------------------------------------------------------------------
+
+    def _follow_cluster(self) -> None:
+        """Adopt the present settings and role. A path that is unchanged keeps its history."""
+        role, heads = self._cluster.role(), self._cluster.heads()
+        if role == "standalone" or heads is None:
+            self._settings, self._watches, self._ports, self._carriers, self._problem = None, {}, (), {}, None
+        elif heads.applied.settings is not self._settings:
+            self._adopt(heads.applied.settings)
+        if role != self._role:
+            self._settled_at = boot_time_s() + SETTLE_DELAY_S
+            for watch in self._watches.values():
+                watch.change_role(role == "active", boot_time_s())
+        self._role = role
+        self._revision = heads.applied.number if heads else 0
+
+    def _adopt(self, settings: Settings) -> None:
+        firmware = stated_by(self._cluster)
+        rules_follow_role = bool(firmware.services or firmware.hooks)
+        watches = {}
+        for path in paths_of(settings, self._cluster.node_id):
+            watch = self._watches.get(path.key)
+            if watch is None or watch.path != path:
+                watch = PathWatch(path, rules_follow_role)
+            watch.path = path
+            watches[path.key] = watch
+        self._watches = watches
+        self._ports = tuple(shared_by_port(settings))
+        self._settings = settings
+        self._news_at = 0.0
+
+    def _next_watches(self) -> list[PathWatch]:
+        watches = sorted(self._watches.values(), key=lambda watch: watch.traced_at or 0.0)
+        settled = boot_time_s() >= self._settled_at
+        untraced = [watch for watch in watches if watch.traced_at is None or (settled and watch.is_provisional)]
+        failing = [watch for watch in watches if watch not in untraced and watch.failure is not None]
+        due = [watch for watch in watches if watch not in untraced and watch.failure is None]
+        return [*untraced[:MAX_UNTRACED], *failing[:MAX_FAILING], *due[: self._due_per_run()]]
+
+    def _due_per_run(self) -> int:
+        return min(math.ceil(len(self._watches) / RUNS_PER_CYCLE), MAX_DUE)
+
+    def _check_carriers(self) -> None:
+        ports = self._ports if self._role == "passive" else ()
+        self._carriers = {port: (self._tracer.has_carrier(port), boot_time_s()) for port in ports}
+
+    def _trace(self, watch: PathWatch) -> None:
+        active = self._role == "active"
+        try:
+            trace = self._tracer.trace(watch.path, active, known_portal=watch.trace.portal)
+            self._problem = None
+        except CannotInject as error:
+            trace = Trace()
+            self._problem = error
+        if self._cluster.role() != self._role:
+            self._soon(UPLINK_JOB)
+            return
+        had_failed, now = watch.failure is not None, boot_time_s()
+        watch.record(trace, active, now >= self._settled_at, now)
+        if had_failed and watch.failure is None and trace.results and not active:
+            self._cluster.heartbeat.report_repair((watch.path.port, trace.uplink))
+
+    # -- the peer ---------------------------------------------------------------------------------------------
+
+    def _consult_peer(self, faulty: list[PathWatch]) -> None:
+        """Exchange what has worked, and have the peer trace the faulty paths."""
+        has_news = any(watch.has_news for watch in self._watches.values()) and boot_time_s() >= self._news_at
+        if not faulty and not has_news:
+            return
+        reply = self._ask_peer(tuple(watch.path.key for watch in faulty))
+        with self._lock:
+            reports = self._learn(reply) if reply else {}
+            for watch in faulty:
+                watch.compare(reports.get(watch.path.key))
+
+    def _ask_peer(self, retrace: tuple[str, ...]) -> Report | None:
+        if self._cluster.heartbeat.peer_revision() != self._revision:  # it is silent, or has other settings
+            return None
+        try:
+            request = values.write(self._report(retrace))
+            return values.read(Report, self._rpc.ask("uplink", PEER_TIMEOUT_S, report=request))
+        except (ClusterError, ValueError):  # an older version does not know the verb
+            self._news_at = boot_time_s() + NEWS_RETRY_INTERVAL_S
+            return None
+
+    def _answer(self, arguments: Mapping[str, Any]) -> dict[str, Any]:
+        try:
+            request = values.read(Report, arguments.get("report"))
+        except ValueError:
+            raise RequestRefused(NOT_UNDERSTOOD) from None
+        with self._lock:
+            self._follow_cluster()
+            self._learn(request)
+            for key in self._watches.keys() & request.retrace:
+                self._watches[key].note_peer_fault(boot_time_s())
+                self._trace(self._watches[key])
+            reply: dict[str, Any] = values.write(self._report())
+        return reply
+
+    def _report(self, retrace: tuple[str, ...] = ()) -> Report:
+        now = boot_time_s()
+        return Report(self._revision, tuple(watch.report(now) for watch in self._watches.values()), retrace)
+
+    def _learn(self, report: Report) -> dict[str, PathReport]:
+        """Take the peer's report, and return its known paths by key."""
+        if report.revision != self._revision:
+            return {}
+        reports = {path.key: path for path in report.paths if path.key in self._watches}
+        for key, path in reports.items():
+            self._watches[key].learn(path)
+            self._watches[key].has_news = False
+        return reports

@@ -1,0 +1,129 @@
+"""The guests' paths that the settings imply, and the steps of a test packet along one."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import cached_property
+
+from ..heartbeat.topology import ports_of, shared_of
+from ..networks.rules import router_of
+from ..settings.model import Settings
+from ..values import Interface
+
+#: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.
+_IPV6_GUEST = 0x4853_4D58_0000_FFFE
+
+
+class Step(StrEnum):
+    """What must work for a guest. The first step that fails names the fault. The peer receives the values."""
+
+    CARRIER = "carrier"  #: the uplink has a carrier
+    ROUTER = "router"  #: its router answers ARP
+    ROUTE = "route"  #: the kernel routes a guest's packet to the uplink
+    LOCAL_ROUTE = "local_route"  #: the gateway's own packets to a guest leave through the guests' port
+    ARP = "arp"  #: the gateway answers a guest's ARP request
+    FORWARD = "forward"  #: a guest's packet leaves through the uplink
+    NAT = "nat"  #: its source is translated
+    UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for that source
+    REPLY = "reply"  #: the reply from outside leaves through the guests' port
+    PING = "ping"  #: the gateway answers a guest's ping, or on port 80
+    PEER = "peer"  #: the active gateway answers ARP on a port that carries no heartbeats
+
+
+@dataclass(frozen=True)
+class GuestPath:
+    """The way from one shared network to the internet.
+
+    :param address: the network's first shared address.
+    :param virtual_mac: that address is on the port's macvlan.
+    :param has_heartbeats: the decision core watches the port.
+    :param uplink: the port of the shared default route or of the PPPoE connection; "" if the gateways have own routes.
+    :param router: the packed router of the shared default route; b"" without one.
+    :param links: the ports between the gateways, which carry no guest's packet.
+    :param shared: all packed shared addresses.
+    """
+
+    port: str
+    address: Interface
+    virtual_mac: bool = False
+    has_heartbeats: bool = True
+    uplink: str = ""
+    router: bytes = b""
+    links: frozenset[str] = field(default=frozenset(), compare=False)
+    shared: frozenset[bytes] = field(default=frozenset(), compare=False)
+
+    @cached_property
+    def key(self) -> str:
+        """Names the path on both gateways."""
+        return f"{self.port} {self.address.network}"
+
+    @cached_property
+    def guest(self) -> bytes:
+        """The packed source of test packets. No guest has it: in IPv4 it is the network's own address."""
+        network = self.address.network
+        return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
+
+    @property
+    def dials(self) -> bool:
+        """Whether the uplink is a PPPoE connection."""
+        return bool(self.uplink and not self.router)
+
+
+@dataclass
+class Trace:
+    """What one round of test packets has shown.
+
+    :param results: whether each step worked. A step that could not be tested is missing.
+    :param uplink: the port by which guests' packets leave, or should.
+    :param faces_uplink: the default route leaves through the network's own port.
+    :param router_is_dead: its silence is certainly a fault. A live router may ignore a request without a source.
+    :param portal: the firewall treats the unknown guest's web request differently from its ping, on purpose.
+    """
+
+    results: dict[Step, bool] = field(default_factory=dict)
+    uplink: str = ""
+    faces_uplink: bool = False
+    router_is_dead: bool = False
+    portal: bool = False
+
+    @property
+    def passed(self) -> set[Step]:
+        return {step for step, works in self.results.items() if works}
+
+    @property
+    def failed(self) -> set[Step]:
+        return {step for step, works in self.results.items() if not works}
+
+
+def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
+    """Return a path for each shared network that has room for guests."""
+    planned = shared_of(settings)
+    shared = frozenset(entry.address.ip.packed for entry in planned)
+    watched = ports_of(settings)
+    links = frozenset(
+        link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
+    )
+    uplinks = {version: _shared_uplink(settings, version) for version in (4, 6)}
+    paths: dict[str, GuestPath] = {}
+    for entry in planned:
+        address = entry.address
+        uplink, router = uplinks[address.version]
+        if entry.alias or address.is_link_local or address.network.num_addresses < 4:
+            continue
+        path = GuestPath(entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared)
+        if entry.port != uplink and path.guest not in shared:
+            paths.setdefault(path.key, path)
+    return list(paths.values())
+
+
+def _shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
+    """Return port and router of the default route that follows the active role."""
+    for route in settings.routes:
+        is_default = route.destination.version == version and route.destination.prefixlen == 0
+        if is_default and (network := router_of(settings, route)):
+            return network[0], route.via.packed
+    for connection in settings.pppoe:
+        if version == 4 and connection.enabled and connection.default_route:
+            return connection.port, b""
+    return "", b""

@@ -1,0 +1,199 @@
+"""Builds test packets, and captures them where they leave the gateway. Addresses and MACs are packed."""
+
+from __future__ import annotations
+
+import secrets
+import select
+import socket
+import struct
+from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum, auto
+from typing import NamedTuple
+
+from ..linux.bpf import attach_filter
+from ..linux.clock import boot_time_s
+from ..linux.netlink import family_of
+from ..linux.ping import ip_packet
+
+#: Size of a test packet, bytes: the least that IPv6 needs. A smaller MTU stops it.
+LARGE_SIZE = 1280
+BROADCAST_MAC = b"\xff" * 6
+_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
+_ARP_REQUEST, _ARP_REPLY, _SOLICITATION, _ADVERTISEMENT = 1, 2, 135, 136
+_SOLICITED_NODES = bytes.fromhex("ff0200000000000000000001ff")
+_WEB_PORT, _DISCARD_PORT, _TCP_SYN = 80, 9, 0x02
+_TCP_HEADER_SIZE = 20
+_IP_HEADER_SIZE = {4: 20, 16: 40}
+_IPV6_TRANSPARENT = 75
+_SKF_AD_PROTOCOL = 0xFFFFF000
+#: Bytes read of a packet: its headers and the token.
+_CAPTURED_SIZE = 80
+#: Offsets of the token in IPv4 and IPv6: TCP's sequence and acknowledgement numbers, or the start of the data.
+_TOKEN_AT = (24, 28, 44, 48)
+
+
+class Kind(Enum):
+    ECHO_REQUEST = auto()
+    ECHO_REPLY = auto()
+    LARGE_SYN = auto()
+    TCP_REPLY = auto()
+    DATAGRAM = auto()
+    NEIGHBOUR_REPLY = auto()
+
+
+_ECHO_TYPES = {4: {Kind.ECHO_REQUEST: 8, Kind.ECHO_REPLY: 0}, 16: {Kind.ECHO_REQUEST: 128, Kind.ECHO_REPLY: 129}}
+
+
+class Packet(NamedTuple):
+    """A captured packet.
+
+    :param source: its source after NAT, or the address that a neighbour reply claims.
+    :param mac: its source MAC; b"" on a point-to-point device.
+    :param identifier: of an echo, after NAT.
+    """
+
+    kind: Kind
+    device: str
+    outgoing: bool
+    source: bytes
+    mac: bytes
+    identifier: int = 0
+
+
+def frame(target_mac: bytes, source_mac: bytes, packet: bytes) -> bytes:
+    """Return an IP or ARP packet with its Ethernet header."""
+    return target_mac + source_mac + _ethertype(packet).to_bytes(2) + packet
+
+
+def _ethertype(packet: bytes) -> int:
+    return {4: _ETH_IPV4, 6: _ETH_IPV6}.get(packet[0] >> 4, _ETH_ARP)
+
+
+def _padded(payload: bytes, target: bytes) -> bytes:
+    return payload.ljust(LARGE_SIZE - _IP_HEADER_SIZE[len(target)], b"\0")
+
+
+def neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
+    """Return an ARP request or a neighbour solicitation. With a source of zeros it changes nobody's cache."""
+    if len(target) == 4:
+        return struct.pack("!HHBBH6s4s6x4s", 1, _ETH_IPV4, 6, 4, _ARP_REQUEST, source_mac, source, target)
+    message = struct.pack("!B7x16s", _SOLICITATION, target) + (b"\1\1" + source_mac if any(source) else b"")
+    return ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
+
+
+def solicited_mac(target: bytes) -> bytes:
+    """Return the MAC to which a neighbour request goes if the target's is unknown."""
+    return BROADCAST_MAC if len(target) == 4 else b"\x33\x33\xff" + target[-3:]
+
+
+class Capture:
+    """Sees the packets of one trace, and neighbour replies, on all devices. It slows all traffic while it is open.
+
+    :raises OSError: CAP_NET_RAW is missing.
+    """
+
+    def __init__(self) -> None:
+        self._token = 1 + secrets.randbelow(2**32 - 1)
+        self._packets: list[Packet] = []
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
+        attach_filter(self._socket, _filter(self._token))
+        self._poll = select.poll()
+        self._poll.register(self._socket, select.POLLIN)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def echo(self, kind: Kind, source: bytes, target: bytes, hops: int, identifier: int | None = None) -> bytes:
+        """Return a ping or its reply. Each trace has another identifier, so that no tracked connection lets it pass."""
+        protocol = socket.IPPROTO_ICMP if len(target) == 4 else socket.IPPROTO_ICMPV6
+        identifier = self._token & 0xFFFF if identifier is None else identifier
+        message = struct.pack("!B3xH2xI", _ECHO_TYPES[len(target)][kind], identifier, self._token)
+        return ip_packet(source, target, protocol, _padded(message, target), hops, may_fragment=False)
+
+    def syn(self, source: bytes, target: bytes, hops: int, large: bool = False) -> bytes:
+        """Return the first packet of a connection to a web server."""
+        port = 0x8000 | self._token & 0x7FFF
+        segment = struct.pack("!HHI4xBBH4x", port, _WEB_PORT, self._token - 1, 5 << 4, _TCP_SYN, 1024)
+        segment = _padded(segment, target) if large else segment
+        return ip_packet(source, target, socket.IPPROTO_TCP, segment, hops, may_fragment=False)
+
+    def send_datagram(self, source: bytes, target: bytes) -> None:
+        """Send a datagram as a local program does, from an address that this gateway need not have.
+
+        :raises OSError: the kernel has no route for it, or the firewall forbids it.
+        """
+        family = family_of(target)
+        with socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
+            if family == socket.AF_INET:
+                sender.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+                sender.setsockopt(socket.SOL_IP, socket.IP_TTL, 1)
+            else:
+                sender.setsockopt(socket.IPPROTO_IPV6, _IPV6_TRANSPARENT, 1)
+                sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, 1)
+            sender.bind((socket.inet_ntop(family, source), 0))
+            sender.sendto(self._token.to_bytes(4), (socket.inet_ntop(family, target), _DISCARD_PORT))
+
+    def send(self, port: str, target_mac: bytes, packet: bytes) -> None:
+        """Put a packet on the wire. A port that is down or congested loses it."""
+        with suppress(OSError):
+            self._socket.sendto(packet, (port, _ethertype(packet), 0, 0, target_mac))
+
+    def wait_for(self, matches: Callable[[Packet], bool], timeout_s: float) -> Packet | None:
+        """Return the first matching packet since the capture began; None if none comes in time."""
+        deadline = boot_time_s() + timeout_s
+        match = next(filter(matches, self._packets), None)
+        while match is None and (left_s := deadline - boot_time_s()) > 0 and self._poll.poll(1000 * left_s):
+            data, (device, ethertype, direction, _hardware, mac) = self._socket.recvfrom(_CAPTURED_SIZE)
+            if content := parse(ethertype, data, self._token):
+                kind, source, identifier = content
+                packet = Packet(kind, device, direction == socket.PACKET_OUTGOING, source, mac, identifier)
+                self._packets.append(packet)
+                match = packet if matches(packet) else None
+        return match
+
+
+def parse(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | None:
+    """Return kind, source and identifier of a test packet or a neighbour reply; None for anything else."""
+    if ethertype == _ETH_ARP and len(data) >= 28 and data[7] == _ARP_REPLY:
+        return Kind.NEIGHBOUR_REPLY, data[14:18], 0
+    if ethertype == _ETH_IPV4 and len(data) >= 32:
+        protocol, source, payload = data[9], data[12:16], data[20:]
+    elif ethertype == _ETH_IPV6 and len(data) >= 52:
+        protocol, source, payload = data[6], data[8:24], data[40:]
+    else:
+        return None
+    if protocol == socket.IPPROTO_ICMPV6 and payload[0] == _ADVERTISEMENT:
+        return Kind.NEIGHBOUR_REPLY, payload[8:24], 0
+    if protocol == socket.IPPROTO_TCP and int.from_bytes(payload[4:8]) == token - 1 and len(payload) > _TCP_HEADER_SIZE:
+        return Kind.LARGE_SYN, source, 0
+    if int.from_bytes(payload[8:12]) != token:
+        return None
+    if protocol == socket.IPPROTO_TCP:
+        return Kind.TCP_REPLY, source, 0
+    if protocol == socket.IPPROTO_UDP:
+        return Kind.DATAGRAM, source, 0
+    is_request = payload[0] == _ECHO_TYPES[len(source)][Kind.ECHO_REQUEST]
+    return Kind.ECHO_REQUEST if is_request else Kind.ECHO_REPLY, source, int.from_bytes(payload[4:6])
+
+
+def _filter(token: int) -> list[tuple[int, int, int, int]]:
+    """Return classic BPF that leaves the guests' own traffic in the kernel. A load beyond the end drops the packet."""
+    accept, drop = (0x06, 0, 0, _CAPTURED_SIZE), (0x06, 0, 0, 0)
+    program = [
+        (0x20, 0, 0, _SKF_AD_PROTOCOL),
+        (0x15, 0, 4, _ETH_ARP),
+        (0x28, 0, 0, 6),  # load the operation
+        (0x15, 0, 1, _ARP_REPLY),
+        accept,
+        drop,
+        (0x15, 0, 5, _ETH_IPV6),
+        (0x30, 0, 0, 6),  # load the next header
+        (0x15, 0, 3, socket.IPPROTO_ICMPV6),
+        (0x30, 0, 0, 40),  # load the type
+        (0x15, 0, 1, _ADVERTISEMENT),
+        accept,
+    ]
+    for offset in _TOKEN_AT:
+        program += [(0x20, 0, 0, offset), (0x15, 1, 0, token), (0x15, 0, 1, token - 1), accept]
+    return [*program, drop]

@@ -1,0 +1,308 @@
+"""Sends test packets through this gateway's kernel as a guest would, and their replies as the internet would.
+
+Both roles are tested alike. A passive gateway gets a host route for each end that it has no route to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import cached_property
+from ipaddress import ip_address
+
+from ..linux.address_lease import ROUTE_METRIC
+from ..linux.injection import Injector
+from ..linux.netlink import KernelLink, KernelRoute, RequestSocket
+from ..linux.virtual_mac import device_name
+from .kernel import Kernel, would_answer_arp
+from .model import GuestPath, Step, Trace
+from .packets import Capture, Kind, Packet, frame, neighbour_request, solicited_mac
+
+#: The targets of test packets belong to nobody (RFC 7526, RFC 9637), yet only a default route leads to them.
+OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
+#: A test packet ends at the first router behind this gateway.
+HOPS = 2
+#: A packet is sent this often before it counts as lost, because a busy uplink drops some.
+ATTEMPTS = 2
+#: Timeout of one attempt, s.
+ATTEMPT_TIMEOUT_S = 0.2
+#: Timeout for a packet that has probably arrived already, or never will, s.
+SHORT_TIMEOUT_S = 0.02
+#: The metric of a connected route, by IP version.
+_CONNECTED_METRIC = {4: 0, 6: 256}
+#: Stands in for the MAC of a point-to-point device.
+_NO_MAC = bytes.fromhex("0248534d5800")
+
+
+class Tracer:
+    """Opens its sockets at the first use. Not thread-safe."""
+
+    @cached_property
+    def _requests(self) -> RequestSocket:
+        return RequestSocket()
+
+    @cached_property
+    def _injector(self) -> Injector:
+        return Injector(self._requests)
+
+    def close(self) -> None:
+        self._injector.close()
+        self._requests.close()
+
+    def has_carrier(self, port: str) -> bool:
+        """:raises NetworkError: the kernel did not answer."""
+        link = Kernel(self._requests).link(port)
+        return link is not None and link.carrier
+
+    def trace(self, path: GuestPath, active: bool, known_portal: bool = False) -> Trace:
+        """Test a path. Nothing is tested while its port is unusable or its address is missing.
+
+        :param known_portal: a portal stopped the last trace, and need not be asked again.
+        :raises NetworkError: the kernel did not answer, or cannot inject packets.
+        :raises OSError: a socket cannot be opened.
+        """
+        kernel = Kernel(self._requests)
+        port = kernel.link(path.port)
+        if port is None or not port.carrier or port.part_of or len(port.mac) != 6:
+            return Trace()
+        if active and not kernel.route_to(path.address.ip.packed).local:
+            return Trace()
+        with closing(Capture()) as capture, ExitStack() as routes:  # the routes go first: closing takes milliseconds
+            return _Run(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
+
+
+class _Run:
+    """One trace of one path.
+
+    :param routes: removes the host routes at the end.
+    """
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        injector: Injector,
+        capture: Capture,
+        routes: ExitStack,
+        path: GuestPath,
+        port: KernelLink,
+        active: bool,
+    ) -> None:
+        self._kernel = kernel
+        self._injector = injector
+        self._capture = capture
+        self._routes = routes
+        self._path = path
+        self._port = port
+        self._active = active
+        #: The device that has the shared address.
+        self._device = (kernel.link(device_name(port.name)) if active and path.virtual_mac else None) or port
+        self._outside = OUTSIDE[path.address.version]
+        self._nobody = bytes(len(self._outside))
+        self._trace = Trace(uplink=path.uplink)
+        self._results = self._trace.results
+
+    def trace(self, known_portal: bool) -> Trace:
+        gateway = self._prepare_guest()
+        simulated = self._prepare_uplink()
+        route = self._kernel.route_to(self._outside, self._path.guest, self._device.device)
+        if route.device in (self._port.device, self._device.device):
+            self._trace.faces_uplink = True
+            self._results[Step.ROUTE] = False
+            return self._trace
+        self._test_gateway(gateway)
+        if not self._path.has_heartbeats and not self._active:
+            self._results[Step.PEER] = self._is_answered(self._port, self._nobody, self._path.address.ip.packed)
+        self._test_uplink(route, simulated, known_portal)
+        return self._trace
+
+    # -- preparation ------------------------------------------------------------------------------------------
+
+    def _prepare_guest(self) -> bytes:
+        """Make the imaginary guest reachable. Return this gateway's address in its network; b"" if it has none."""
+        guest, address = self._path.guest, self._path.address
+        for link in {self._port, self._device}:
+            self._kernel.absorb(guest, link._replace(mac=self._port.mac))
+        if self._active:
+            return address.ip.packed
+        route = self._kernel.route_to(guest)
+        if route.device == self._port.device and route.source and ip_address(route.source) in address.network:
+            return route.source
+        if not self._kernel.has_route_before(guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]):
+            self._routes.enter_context(self._kernel.host_route(guest, self._port.device))
+        return b""
+
+    def _prepare_uplink(self) -> bool:
+        """Check the port that the settings name. Return whether a host route stands in for the shared default route."""
+        if not self._path.uplink:
+            return False
+        link = self._kernel.link(self._path.uplink)
+        self._results[Step.CARRIER] = link is not None and link.carrier
+        if link is None or not link.carrier or self._active or not self._path.router:
+            return False
+        if self._kernel.has_route_before(self._outside, 0, ROUTE_METRIC):
+            return False
+        self._kernel.absorb(self._outside, link)
+        self._routes.enter_context(self._kernel.host_route(self._outside, link.device))
+        return True
+
+    # -- between guest and gateway ----------------------------------------------------------------------------
+
+    def _test_gateway(self, gateway: bytes) -> None:
+        capture, guest = self._capture, self._path.guest
+        self._test_local_route()
+        if not gateway:
+            if len(guest) == 4:
+                self._results[Step.ARP] = would_answer_arp(self._port.name)
+            return
+
+        def is_arp_reply(packet: Packet) -> bool:
+            return self._goes_to_guest(packet, Kind.NEIGHBOUR_REPLY) and packet.source == gateway
+
+        def is_answer(packet: Packet) -> bool:
+            return self._goes_to_guest(packet, Kind.ECHO_REPLY, Kind.TCP_REPLY) and packet.source == gateway
+
+        request = neighbour_request(guest, self._port.mac, gateway)
+        ping = capture.echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
+        self._results[Step.ARP] = bool(self._exchange(lambda: self._from_guest(request, ping), is_arp_reply))
+        self._results[Step.PING] = bool(
+            capture.wait_for(is_answer, SHORT_TIMEOUT_S)
+            or self._exchange(lambda: self._from_guest(ping, capture.syn(guest, gateway, HOPS)), is_answer)
+        )
+
+    def _test_local_route(self) -> None:
+        try:
+            packet = self._exchange(
+                lambda: self._capture.send_datagram(self._path.address.ip.packed, self._path.guest),
+                lambda packet: self._goes_to_guest(packet, Kind.DATAGRAM),
+            )
+        except PermissionError:  # a firewall may allow replies only
+            return
+        except OSError:
+            packet = None
+        self._results[Step.LOCAL_ROUTE] = packet is not None
+
+    # -- between guest and internet ---------------------------------------------------------------------------
+
+    def _test_uplink(self, route: KernelRoute, simulated: bool, known_portal: bool) -> None:
+        if self._results.get(Step.CARRIER) is False or (self._path.dials and not self._active):
+            return
+        link = self._kernel.link(route.device) if route.device else None
+        if link is not None and link.name in self._path.links:  # the passive gateway's own internet access
+            self._results[Step.ROUTE] = False
+            return
+        if link is not None:
+            self._trace.uplink = self._path.uplink or link.name
+            self._results[Step.CARRIER] = link.carrier
+            if not link.carrier:
+                return
+        ping = self._capture.echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
+        if link is None:  # a firewall mark may still give it a route
+            self._from_guest(ping)
+            departure = self._capture.wait_for(self._goes_outside, SHORT_TIMEOUT_S)
+        else:
+            departure = self._exchange(lambda: self._from_guest(ping), self._goes_outside)
+        if departure is not None:
+            self._results[Step.ROUTE] = self._results[Step.FORWARD] = True
+            self._test_reply(departure, simulated)
+        elif link is not None:
+            self._results[Step.ROUTE] = True
+            self._trace.portal = known_portal or self._meets_portal()
+            if not self._trace.portal:
+                self._results[Step.FORWARD] = False
+        elif not self._path.dials:  # a connection that is down has its own alarm
+            self._results[Step.ROUTE] = False
+        if link is not None:
+            self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
+
+    def _meets_portal(self) -> bool:
+        """Return whether the gateway captures a web request, or lets it pass, although it stops pings."""
+
+        def is_handled(packet: Packet) -> bool:
+            captured = self._goes_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
+            return captured or (packet.outgoing and packet.kind is Kind.LARGE_SYN)
+
+        # Only a large one counts as passed, or a small MTU would look like a portal.
+        syns = [self._capture.syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
+        return self._exchange(lambda: self._from_guest(*syns), is_handled) is not None
+
+    def _test_reply(self, departure: Packet, simulated: bool) -> None:
+        capture, public = self._capture, departure.source
+        self._results[Step.NAT] = public != self._path.guest
+        # A reply to a virtual MAC arrives on the port below it.
+        on_macvlan = self._path.uplink and departure.device == device_name(self._path.uplink)
+        link = self._kernel.link(self._path.uplink if on_macvlan else departure.device)
+        if link is None or not link.carrier:
+            return
+        self._trace.uplink = self._path.uplink or link.name
+        is_ethernet = len(link.mac) == len(departure.mac) == 6
+        source_mac, target_mac = (link.mac, departure.mac) if is_ethernet else (_NO_MAC, _NO_MAC)
+        reply = capture.echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
+        frames = [frame(target_mac, source_mac, reply)]
+        asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not simulated
+        if asks_arp:
+            frames.append(frame(solicited_mac(public), source_mac, neighbour_request(self._nobody, link.mac, public)))
+
+        def send() -> None:
+            self._injector.inject(link.device, frames)
+
+        def is_reply(packet: Packet) -> bool:
+            return self._goes_to_guest(packet, Kind.ECHO_REPLY) and packet.source == self._outside
+
+        def is_arp_reply(packet: Packet) -> bool:
+            return packet.outgoing and packet.kind is Kind.NEIGHBOUR_REPLY and packet.source == public
+
+        self._results[Step.REPLY] = self._exchange(send, is_reply) is not None
+        if asks_arp:
+            answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._exchange(send, is_arp_reply)
+            self._results[Step.UPLINK_ARP] = answer is not None
+        elif simulated and len(public) == 4 and self._results[Step.NAT]:
+            # Without an address on the uplink, ``masquerade`` borrows one from another port.
+            is_ours = public in self._path.shared or self._kernel.route_to(public).local
+            self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
+
+    def _test_router(self, link: KernelLink, router: bytes, simulated: bool) -> None:
+        if not router or len(link.mac) != 6:
+            return
+        neighbour = self._kernel.neighbour(router, link.device)
+        local = self._kernel.route_to(self._outside)
+        # A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
+        has_own_source = not simulated and local.device == link.device and local.source not in self._path.shared
+        source = local.source if has_own_source and local.source else self._nobody
+        answered = self._is_answered(link, source, router, neighbour.permanent_mac)
+        self._results[Step.ROUTER] = answered
+        if not answered and not neighbour.permanent_mac:
+            is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
+            self._trace.router_is_dead = any(source) or is_stuck
+
+    # -- sending and waiting ----------------------------------------------------------------------------------
+
+    def _is_answered(self, link: KernelLink, source: bytes, target: bytes, target_mac: bytes = b"") -> bool:
+        """Ask for a neighbour on the wire.
+
+        :param target_mac: ask only this MAC.
+        """
+
+        def is_reply(packet: Packet) -> bool:
+            return packet.kind is Kind.NEIGHBOUR_REPLY and not packet.outgoing and packet.source == target
+
+        request = neighbour_request(source, link.mac, target)
+        mac = target_mac or solicited_mac(target)
+        return bool(self._exchange(lambda: self._capture.send(link.name, mac, request), is_reply))
+
+    def _from_guest(self, *packets: bytes) -> None:
+        # With the port's own MAC as the source, the decision core does not take the imaginary guest for a neighbour.
+        self._injector.inject(self._port.device, [frame(self._device.mac, self._port.mac, data) for data in packets])
+
+    def _goes_to_guest(self, packet: Packet, *kinds: Kind) -> bool:
+        return packet.outgoing and packet.kind in kinds and packet.device == self._port.name
+
+    def _goes_outside(self, packet: Packet) -> bool:
+        is_elsewhere = packet.device not in (self._port.name, self._device.name, "lo")
+        return packet.outgoing and packet.kind is Kind.ECHO_REQUEST and is_elsewhere
+
+    def _exchange(self, send: Callable[[], None], matches: Callable[[Packet], bool]) -> Packet | None:
+        for _ in range(ATTEMPTS):
+            send()
+            if packet := self._capture.wait_for(matches, ATTEMPT_TIMEOUT_S):
+                return packet
+        return None

@@ -1,0 +1,161 @@
+"""Judges the traces of one path against what it has achieved before, and against the other gateway.
+
+A site may have no uplink, no NAT, or a firewall that stops unknown guests. So most steps count only once they have
+worked, on either gateway, in the same role.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..values import max_length
+from .model import GuestPath, Step, Trace
+
+#: Consecutive failed traces that make a fault.
+FAILURES = 4
+#: Consecutive comparisons that the peer must win. After the first, a fault of both may just have ended.
+COMPARISONS = 2
+#: A gateway that failed while it was active gets another try once the peer has not asked about the path this long, s.
+RETRY_DELAY_S = 600.0
+#: These steps must work on the passive gateway if they do on the active one, unless the firmware reacts to the role.
+_ROLE_INDEPENDENT = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT})
+
+#: Unknown steps are ignored: a later version may have more.
+_Steps = Annotated[tuple[str, ...], max_length(64)]
+
+
+@dataclass(frozen=True)
+class PathReport:
+    """What a gateway tells its peer about a path.
+
+    :param active: the steps that have worked on an active gateway.
+    :param passive: those that have worked on a passive one.
+    :param failed: those that failed in the last trace.
+    :param fit: the path was traced without a fault.
+    :param portal: the last trace met a portal.
+    """
+
+    key: str
+    active: _Steps = ()
+    passive: _Steps = ()
+    failed: _Steps = ()
+    fit: bool = False
+    portal: bool = False
+
+
+class PathWatch:
+    """The state of one path on this gateway. Times are boot time in s.
+
+    :param rules_follow_role: the firmware has services or hooks, which may change routes and rules with the role.
+    """
+
+    def __init__(self, path: GuestPath, rules_follow_role: bool) -> None:
+        self.path = path
+        self.trace = Trace()
+        #: None until the path has been traced in the present role.
+        self.traced_at: float | None = None
+        #: The step that failed in the last trace, although it should work.
+        self.failure: Step | None = None
+        #: The step that has failed often enough to count.
+        self.fault: Step | None = None
+        #: The last trace came too soon after a change of role to show what works in the new one.
+        self.is_provisional = False
+        #: The peer has not been told all that has worked here.
+        self.has_news = True
+        self._rules_follow_role = rules_follow_role
+        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
+        self._is_uplink = False
+        self._failures = 0
+        self._peer_wins = 0
+        self._compared = False
+        self._peer_has_portal = False
+        self._barred_until = float("-inf")
+
+    @property
+    def is_worse_than_peer(self) -> bool:
+        return self._peer_wins >= COMPARISONS
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether the next trace should follow soon."""
+        if self.fault is None:
+            return self.traced_at is None or self.failure is not None
+        return not self._compared or 0 < self._peer_wins < COMPARISONS
+
+    def change_role(self, active: bool, now: float) -> None:
+        """Keep the role from coming back for a fault that only an active gateway may be able to see."""
+        self.traced_at = None
+        if self.fault is not None and not active:
+            self._barred_until = now + RETRY_DELAY_S
+            self._worked[False].add(self.fault)
+
+    def record(self, trace: Trace, active: bool, settled: bool, now: float) -> None:
+        """Take a trace.
+
+        :param settled: the role is old enough for services and hooks to have done their work.
+        """
+        seen_while_passive = not active and self.traced_at is not None and self.failure is not None
+        self.trace = trace
+        self.traced_at = now
+        expected = self._expected(active)
+        self.failure = next((step for step in Step if step in expected and trace.results.get(step) is False), None)
+        self._is_uplink |= trace.faces_uplink and self.failure is None
+        self.is_provisional = self._rules_follow_role and not settled
+        if not self.is_provisional and not self._is_uplink:
+            self.has_news |= not trace.passed <= self._worked[active]
+            self._worked[active] |= trace.passed
+        if self.failure is None:
+            if seen_while_passive or active:
+                self._barred_until = float("-inf")
+            self.fault = None
+            self._failures = self._peer_wins = 0
+            self._compared = False
+            return
+        self._failures += 1
+        if self.fault is not None or (self._failures >= FAILURES and not self.is_provisional):
+            self.fault = self.failure
+
+    def _expected(self, active: bool) -> set[Step]:
+        expected = self._worked[active] | {Step.CARRIER}
+        if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
+            expected.add(Step.ROUTER)
+        if not self._rules_follow_role:
+            expected |= self._worked[True] & _ROLE_INDEPENDENT
+        if self._peer_has_portal and Step.PING not in self.trace.results:
+            expected.discard(Step.FORWARD)  # a gateway without an address cannot capture a web request
+        return expected
+
+    def report(self, now: float) -> PathReport:
+        fit = self.traced_at is not None and self.failure is None and now >= self._barred_until
+        return PathReport(
+            self.path.key,
+            tuple(sorted(self._worked[True])),
+            tuple(sorted(self._worked[False])),
+            tuple(sorted(self.trace.failed)),
+            fit,
+            self.trace.portal,
+        )
+
+    def note_peer_fault(self, now: float) -> None:
+        """The peer fails on this path too, so this gateway's own failure in the active role stays plausible."""
+        if now < self._barred_until:
+            self._barred_until = now + RETRY_DELAY_S
+
+    def learn(self, peer: PathReport) -> None:
+        """Expect what has worked on the peer. What fails on both is left out, so that two restarts accept it."""
+        self._peer_has_portal = peer.portal
+        common = set(peer.failed) if self.traced_at is None else self.trace.failed.intersection(peer.failed)
+        for active, steps in ((True, peer.active), (False, peer.passive)):
+            self._worked[active] |= {step for step in Step if step in steps and step not in common}
+
+    def compare(self, peer: PathReport | None) -> None:
+        """Compare a fault with a trace that the peer has made since; None if it could not be asked."""
+        self._compared = True
+        if peer is None or self.fault is None:
+            self._peer_wins = 0
+            return
+        lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
+        # Either end may be why the gateways do not hear each other.
+        wins = peer.fit and self.fault not in (*peer.failed, Step.PEER) and not lacks_uplink
+        self._peer_wins = self._peer_wins + 1 if wins else 0

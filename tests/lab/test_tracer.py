@@ -1,0 +1,148 @@
+"""Against a real kernel, without agents: which step of a trace each change to a gateway breaks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from ipaddress import ip_address, ip_interface
+
+import pytest
+
+from flask_hsmx_cluster.uplink import tracer
+from flask_hsmx_cluster.uplink.model import GuestPath, Step, Trace
+from flask_hsmx_cluster.uplink.tracer import Tracer
+from sample_app.lab import Lab
+from sample_app.lab.namespace import Namespace
+
+from .hotel import wait_until
+
+ROUTERS = {4: "203.0.113.1", 6: "2001:db8:113::1"}
+WAN_ADDRESSES = {4: "203.0.113.2/24", 6: "2001:db8:113::2/64"}
+SHARED_ADDRESSES = {4: "10.5.0.1/16", 6: "fd00:5::1/64"}
+NAT = """flush ruleset
+table inet firmware { chain out { type nat hook postrouting priority srcnat; oifname "wan0" masquerade; }; }"""
+PORTAL = """table inet test {
+    chain capture { type nat hook prerouting priority dstnat; iifname "lan1" tcp dport 80 redirect; }
+    chain gate { type filter hook forward priority 0; iifname "lan1" reject; }
+}"""
+
+
+def rule(hook: str, text: str, kind: str = "filter", priority: int = -300) -> tuple[str, str]:
+    family = "netdev" if "device" in hook else "inet"
+    chain = f"chain test {{ type {kind} hook {hook} priority {priority}; {text}; }}"
+    return f"nft 'table {family} test {{ {chain}; }}'", f"nft delete table {family} test"
+
+
+def sysctl(name: str, value: int, former: int) -> tuple[str, str]:
+    return f"echo {value} > /proc/sys/net/{name}", f"echo {former} > /proc/sys/net/{name}"
+
+
+def entry(text: str) -> tuple[str, str]:
+    return f"ip {text.format('add')}", f"ip {text.format('del')}"
+
+
+#: By name: IP version, the commands that make and undo the change, and the first step that fails.
+CHANGES = {
+    "nothing": (4, ("true", "true"), None),
+    "unrelated route": (4, entry("route {} blackhole 192.0.2.0/24"), None),
+    "last resort route": (4, entry("route {} blackhole default metric 9999"), None),
+    "empty table": (4, entry("rule {} iif lan1 lookup 100"), None),
+    "counter": (4, rule("forward", "counter"), None),
+    "strict rp_filter": (4, sysctl("ipv4/conf/all/rp_filter", 1, 0), None),
+    "no forwarding": (4, sysctl("ipv4/conf/lan1/forwarding", 0, 1), Step.ROUTE),
+    "no forwarding on the uplink": (4, sysctl("ipv4/conf/wan0/forwarding", 0, 1), Step.REPLY),
+    "no ARP": (4, sysctl("ipv4/conf/lan1/arp_ignore", 8, 0), Step.ARP),
+    "no ARP on the uplink": (4, sysctl("ipv4/conf/wan0/arp_ignore", 8, 0), Step.UPLINK_ARP),
+    "rule by source": (4, entry("rule {} from 10.5.0.0/16 blackhole"), Step.ROUTE),
+    "rule by port": (4, entry("rule {} iif lan1 prohibit"), Step.ROUTE),
+    "rule for replies": (4, entry("rule {} iif wan0 blackhole"), Step.REPLY),
+    "rule for the gateway": (4, entry("rule {} from 10.5.0.1 blackhole"), Step.LOCAL_ROUTE),
+    "blackhole": (4, entry("route {} blackhole default"), Step.ROUTE),
+    "route back to the guests": (4, entry("route {} default dev lan1"), Step.ROUTE),
+    "wrong neighbour": (
+        4,
+        ("ip neighbour replace 203.0.113.1 lladdr 2:0:0:0:0:9 dev wan0", "ip neighbour del 203.0.113.1 dev wan0"),
+        Step.ROUTER,
+    ),
+    "NAT to a foreign address": (
+        4,
+        rule("postrouting", "snat ip to 203.0.113.77", kind="nat", priority=90),
+        Step.UPLINK_ARP,
+    ),
+    "forward drop": (4, rule("forward", "policy drop"), Step.FORWARD),
+    "uplink ingress drop": (4, rule("ingress device wan0", "meta protocol ip drop"), Step.REPLY),
+    "notrack": (4, rule("prerouting", "notrack"), Step.NAT),
+    "no rules": (4, ("nft flush ruleset", f"nft '{NAT}'"), Step.NAT),
+    "IPv6, nothing": (6, ("true", "true"), None),
+    "IPv6, rule by source": (6, entry("-6 rule {} from fd00:5::/64 blackhole"), Step.ROUTE),
+    "IPv6, forward drop": (6, rule("forward", "drop"), Step.FORWARD),
+    "IPv6, reply drop": (6, rule("forward", 'iifname "wan0" drop'), Step.REPLY),
+    # Last, because it removes the port's IPv6 addresses.
+    "small MTU": (4, ("ip link set wan0 mtu 576", "ip link set wan0 mtu 1500"), Step.FORWARD),
+}
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    """Gateway a has the shared addresses and routes. Gateway b has neither, and no own address on these ports."""
+    with Lab(wan=True, lans=2) as lab:
+        lab.router.ip(f"addr add {ROUTERS[6]}/64 dev wan0 nodad")
+        for gateway in lab.gateways:
+            gateway.namespace.sysctl({"net/ipv6/conf/all/forwarding": 1})
+            gateway.namespace.run("nft", "-f", "-", stdin=NAT)
+        for version, flags in ((4, ""), (6, "nodad")):
+            lab.a.namespace.ip(
+                f"addr add {SHARED_ADDRESSES[version]} dev lan1 {flags}",
+                f"addr add {WAN_ADDRESSES[version]} dev wan0 {flags}",
+                f"route add default via {ROUTERS[version]} metric 50",
+            )
+        wait_until(lambda: not trace(lab.a.namespace, 6, active=True).failed)  # link-local addresses take a second
+        yield lab
+
+
+def trace(namespace: Namespace, version: int, active: bool) -> Trace:
+    shared = frozenset({ip_interface(WAN_ADDRESSES[version]).ip.packed})
+    router = ip_address(ROUTERS[version]).packed
+    path = GuestPath("lan1", ip_interface(SHARED_ADDRESSES[version]), uplink="wan0", router=router, shared=shared)
+    with namespace.entered(), closing(Tracer()) as instrument:
+        return instrument.trace(path, active)
+
+
+@contextmanager
+def changed(namespace: Namespace, commands: tuple[str, str]) -> Iterator[None]:
+    namespace.run("sh", "-c", commands[0])
+    try:
+        yield
+    finally:
+        namespace.run("sh", "-c", commands[1])
+
+
+@pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_change_breaks_its_step(lab: Lab, monkeypatch: pytest.MonkeyPatch, name: str, active: bool) -> None:
+    version, commands, broken = CHANGES[name]
+    namespace = (lab.a if active else lab.b).namespace
+    monkeypatch.setattr(tracer, "ATTEMPT_TIMEOUT_S", 0.01)
+
+    def first_failure() -> Step | None:
+        result = trace(namespace, version, active)
+        assert result.failed or result.passed >= {Step.ROUTER, Step.FORWARD, Step.NAT, Step.REPLY}
+        return next((step for step in Step if step in result.failed), None)
+
+    with changed(namespace, commands):
+        wait_until(lambda: first_failure() == broken, lambda: f"{trace(namespace, version, active)}", 5)
+    wait_until(lambda: first_failure() is None, timeout_s=5)
+
+
+def test_a_captive_portal_is_no_failure(lab: Lab) -> None:
+    with changed(lab.a.namespace, (f"nft '{PORTAL}'", "nft delete table inet test")):
+        result = trace(lab.a.namespace, 4, active=True)
+    assert result.portal
+    assert not result.failed
+    assert Step.FORWARD not in result.passed
+
+
+def test_a_trace_leaves_no_route_and_no_filter(lab: Lab) -> None:
+    assert trace(lab.b.namespace, 4, active=False).results[Step.REPLY]
+    assert lab.b.namespace.run("ip", "route", "show", "proto", "75") == ""
+    assert lab.b.namespace.run("tc", "filter", "show", "dev", "lo", "egress") == ""

@@ -1,0 +1,252 @@
+"""Two managers with scripted traces: which results raise an alarm, move the role, or fail a proof."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from ipaddress import ip_interface
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.linux.injection import CannotInject
+from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
+from flask_hsmx_cluster.settings.model import Network
+from flask_hsmx_cluster.uplink import manager
+from flask_hsmx_cluster.uplink.manager import UplinkManager
+from flask_hsmx_cluster.uplink.model import Step, Trace
+from tests.unit.linux.test_address_lease import GOOD
+
+SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
+WORKING = (Step.CARRIER, Step.ROUTER, Step.ROUTE, Step.FORWARD, Step.NAT, Step.REPLY)
+NO_UPLINK = Trace({Step.ROUTE: False})
+PORTAL = Trace({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
+
+
+def failing(*steps: Step) -> Trace:
+    return Trace({step: step not in steps for step in WORKING}, "wan0")
+
+
+class Gateway:
+    """A manager, with the cluster, the kernel and the peer around it."""
+
+    def __init__(self, role, settings=SETTINGS):
+        self.role, self.settings = role, settings
+        self.result, self.dead_ports = failing(), set()
+        self.is_ill, self.repaired, self.peer = False, [], None
+        self.restart()
+
+    def restart(self):
+        heartbeat = SimpleNamespace(
+            report_health=lambda _cause, bad: setattr(self, "is_ill", bad),
+            report_repair=self.repaired.append,
+            peer_revision=lambda: 1,
+        )
+        cluster = SimpleNamespace(
+            role=lambda: self.role,
+            heads=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
+            node_id="",
+            heartbeat=heartbeat,
+            store=SimpleNamespace(record=lambda *event: None),
+        )
+        self.manager = UplinkManager(cluster, self, self, lambda _job: None)
+
+    def handle(self, _verb, handler):
+        self.answer = handler
+
+    def ask(self, _verb, _timeout_s, **arguments):
+        return json.loads(json.dumps(self.peer.answer(None, json.loads(json.dumps(arguments)))))
+
+    def trace(self, _path, _active, known_portal):
+        if isinstance(self.result, Exception):
+            raise self.result
+        return self.result
+
+    def has_carrier(self, port):
+        return port not in self.dead_ports
+
+    def alarms(self):
+        return " ".join(alarm.text for alarm in self.manager.alarms())
+
+    def proof(self, key="uplink"):
+        return next(proof for proof in self.manager.proofs() if proof.key == key)
+
+
+class Pair:
+    def __init__(self):
+        self.a, self.b = Gateway("active"), Gateway("passive")
+        self.a.peer, self.b.peer = self.b, self.a
+        self.now = 1000.0
+        self.firmware = SimpleNamespace(services=(), hooks=())
+        self.was_ill = False
+
+    def run(self, rounds=8):
+        for _ in range(rounds):
+            self.now += 2
+            for gateway in (self.a, self.b):
+                gateway.manager.check()
+                self.was_ill |= gateway.is_ill
+
+    def fail_over(self):
+        self.a.role, self.b.role = self.b.role, self.a.role
+
+
+@pytest.fixture
+def pair(monkeypatch):
+    pair = Pair()
+    monkeypatch.setattr(manager, "boot_time_s", lambda: pair.now)
+    monkeypatch.setattr(manager, "stated_by", lambda _cluster: pair.firmware)
+    return pair
+
+
+@pytest.mark.parametrize("step", WORKING)
+def test_a_fault_of_the_active_gateway_alone_is_ill_health(pair, step):
+    pair.run(1)
+    pair.a.result = failing(step)
+    pair.run()
+    assert pair.a.is_ill
+    assert pair.a.alarms().startswith("Guests on lan0 are not served")
+    assert not pair.b.alarms()
+
+
+def test_three_failures_in_a_row_are_no_fault(pair):
+    for pair.a.result in (failing(), failing(Step.REPLY)) * 3:
+        pair.run(3)
+        assert not pair.a.alarms()
+    assert not pair.was_ill
+
+
+def test_a_fault_of_both_is_an_alarm_without_ill_health_whoever_recovers_first(pair):
+    pair.run(1)
+    pair.a.result = pair.b.result = failing(Step.ROUTER)
+    pair.run()
+    assert "does not answer" in pair.a.alarms()
+    pair.b.result = failing()
+    pair.run(1)
+    pair.a.result = failing()
+    pair.run()
+    assert not pair.was_ill
+    assert not pair.a.alarms()
+
+
+def test_a_fault_of_the_passive_gateway_fails_its_proof_until_it_is_mended(pair):
+    pair.run(1)
+    pair.b.result = failing(Step.NAT)
+    pair.run()
+    assert not pair.b.proof().holds
+    assert "without NAT" in pair.b.alarms()
+    pair.b.result = failing()
+    pair.run(1)
+    assert pair.b.proof().holds
+    assert pair.b.repaired == [("lan0", "wan0")]
+
+
+@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "were not seen")])
+def test_a_site_without_a_way_for_test_packets_has_no_alarm_and_says_so(pair, result, text):
+    pair.a.result = pair.b.result = result
+    pair.run()
+    assert not pair.a.alarms() + pair.b.alarms()
+    assert pair.b.proof().holds
+    assert text in pair.b.proof().text
+
+
+def test_a_portal_that_is_switched_on_later_is_no_fault(pair):
+    pair.run()
+    pair.a.result, pair.b.result = PORTAL, failing(Step.FORWARD)  # without an address it captures nothing
+    pair.run()
+    pair.run()
+    assert not pair.a.alarms() + pair.b.alarms()
+    assert not pair.was_ill
+
+
+def test_rules_may_differ_by_role_if_the_firmware_has_hooks(pair):
+    pair.firmware.hooks = ("open the firewall",)
+    for _ in range(3):
+        for gateway in (pair.a, pair.b):
+            gateway.result = failing() if gateway.role == "active" else failing(Step.FORWARD)
+        pair.run()
+        assert not pair.a.alarms() + pair.b.alarms()
+        pair.fail_over()
+
+
+def test_a_gateway_that_reboots_with_a_fault_learns_from_its_peer_what_to_expect(pair):
+    pair.run()
+    pair.b.restart()
+    pair.b.result = failing(Step.REPLY)
+    pair.run()
+    assert "does not get through" in pair.b.alarms()
+
+
+def test_two_restarts_accept_a_change_of_both(pair):
+    pair.run()
+    pair.a.result = pair.b.result = failing(Step.NAT)
+    for gateway in (pair.a, pair.b):
+        pair.run()
+        assert gateway.alarms()
+        gateway.restart()
+    pair.run()
+    assert not pair.a.alarms() + pair.b.alarms()
+
+
+def test_a_fault_that_follows_the_role_moves_it_once(pair):
+    pair.run()
+    pair.a.result = failing(Step.FORWARD)
+    pair.run()
+    pair.fail_over()
+    pair.a.result, pair.b.result = failing(), failing(Step.FORWARD)
+    pair.run(1)
+    pair.was_ill = False
+    pair.run(1000)
+    assert pair.b.alarms()
+    assert not pair.was_ill
+
+
+def test_a_peer_without_an_uplink_is_not_better(pair):
+    pair.firmware.hooks = ("any",)
+    pair.b.result = NO_UPLINK
+    pair.run()
+    pair.a.result = failing(Step.CARRIER)
+    pair.run()
+    assert not pair.was_ill
+
+
+def test_an_older_peer_leaves_the_proof_true_and_the_role_in_place(pair):
+    def refuse(_sender, _arguments):
+        raise RequestRefused(NOT_UNDERSTOOD)
+
+    pair.a.answer = pair.b.answer = refuse
+    pair.run()
+    pair.a.result = failing(Step.CARRIER)
+    pair.run()
+    assert pair.b.proof().holds
+    assert pair.a.alarms()
+    assert not pair.was_ill
+
+
+def test_nothing_is_proven_after_a_change_of_role_until_it_is_traced(pair):
+    pair.run()
+    pair.fail_over()
+    assert pair.a.proof().observed_at is None
+    pair.run(1)
+    assert pair.a.proof().observed_at == pair.now
+
+
+def test_each_port_has_a_proof(pair):
+    networks = tuple(Network(ip_interface(f"10.{number}.0.1/16"), f"lan{number}") for number in range(1, 12))
+    pair.b.settings = replace(SETTINGS, networks=networks)
+    pair.b.dead_ports = {"lan11"}
+    pair.run(1)
+    assert [pair.b.proof(f"port_lan{number}").holds for number in range(12)] == [True] * 11 + [False]
+
+
+def test_a_kernel_that_cannot_inject_is_named(pair):
+    pair.b.result = CannotInject("No filter.")
+    pair.run()
+    assert "cannot be tested" in pair.b.alarms()
+    assert not pair.was_ill
+
+
+def test_a_malformed_report_is_refused(pair):
+    with pytest.raises(RequestRefused):
+        pair.a.answer(None, {"report": {"revision": 1, "paths": [{"key": 7}]}})
