@@ -368,7 +368,7 @@ class Reachability:
         own = runtime.reconciler.own
         if not self._original:
             self._original = {(address.address, address.prefixlen) for address in own}
-        links = {runtime.link_index[path.ends.device] for path in runtime.udp.values()}
+        links = {runtime.link_index.get(path.port) for path in runtime.core.plan.paths if path.direct}
         for added in own:
             if (added.address, added.prefixlen) in self._original or added.device in links:
                 continue

@@ -6,6 +6,7 @@ from ..alarms import Alarm
 from ..sentence import Sentence, joined
 from .model import GuestPath, Step, Trace
 
+_CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")
 _REMEDIES = {
     Step.CARRIER: Sentence("Check its cable and switch port."),
     Step.ROUTER: Sentence("Check the router, the way to it, and `ip neighbour` for a wrong permanent entry."),
@@ -13,14 +14,17 @@ _REMEDIES = {
     Step.LOCAL_ROUTE: Sentence("Check the routes, `ip rule` and the firewall."),
     Step.ARP: Sentence("Check the settings `arp_ignore`, `arp_filter` and `rp_filter`, and the firewall."),
     Step.FORWARD: Sentence("Check the firewall, `ip rule` and the uplink's MTU."),
-    Step.NAT: Sentence("Check the firewall's rules for NAT and connection tracking."),
+    Step.NAT: _CHECK_NAT,
+    Step.LOCAL_NAT: _CHECK_NAT,
     Step.UPLINK_ARP: Sentence("Check the address in the NAT rule, and the setting `arp_ignore`."),
     Step.REPLY: Sentence("Check the firewall, `ip rule`, the MTU, and the uplink's `forwarding` and `rp_filter`."),
     Step.PING: Sentence("Check the firewall and the MTU."),
     Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
 }
 #: Faults that a site may cause on purpose.
-_MAY_BE_INTENDED = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT, Step.UPLINK_ARP, Step.REPLY, Step.PING})
+_MAY_BE_INTENDED = frozenset(
+    {Step.ROUTE, Step.FORWARD, Step.NAT, Step.LOCAL_NAT, Step.UPLINK_ARP, Step.REPLY, Step.PING}
+)
 
 
 def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
@@ -40,7 +44,7 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
             return Sentence(
                 "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
             )
-        case Step.NAT:
+        case Step.NAT | Step.LOCAL_NAT:
             return Sentence(
                 "A test packet from %(network)s leaves through %(uplink)s without NAT.", network=network, uplink=uplink
             )
@@ -68,7 +72,7 @@ def describe_success(path: GuestPath, trace: Trace) -> str:
     if trace.results.get(Step.ROUTE):
         return Sentence(
             "Packets from %(network)s are routed to %(uplink)s. The firewall stops test packets, as a captive portal "
-            "does, so forwarding and NAT were not seen.",
+            "does, so forwarding was not seen.",
             network=network,
             uplink=uplink,
         )

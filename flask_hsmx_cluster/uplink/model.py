@@ -25,7 +25,8 @@ class Step(StrEnum):
     ARP = "arp"  #: the gateway answers a guest's ARP request
     FORWARD = "forward"  #: a guest's packet leaves through the uplink
     NAT = "nat"  #: its source is translated
-    UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for that source
+    LOCAL_NAT = "local_nat"  #: where a firewall stops it, a local packet from the shared address is translated
+    UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for the translated source
     REPLY = "reply"  #: the reply from outside leaves through the guests' port
     PING = "ping"  #: the gateway answers a guest's ping, or on port 80
     PEER = "peer"  #: the active gateway answers ARP on a port that carries no heartbeats

@@ -6,7 +6,7 @@ Both roles are tested alike. A passive gateway gets a host route for each end th
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 from ipaddress import ip_address
 
@@ -209,6 +209,7 @@ class _Run:
             self._trace.portal = known_portal or self._meets_portal()
             if not self._trace.portal:
                 self._results[Step.FORWARD] = False
+            self._test_local_nat(link)
         elif not self._path.dials:  # a connection that is down has its own alarm
             self._results[Step.ROUTE] = False
         if link is not None:
@@ -225,9 +226,22 @@ class _Run:
         syns = [self._capture.syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
         return self._exchange(lambda: self._from_guest(*syns), is_handled) is not None
 
+    def _test_local_nat(self, uplink: KernelLink) -> None:
+        """A local packet bypasses the ``forward`` chain, and still meets the NAT rules."""
+        source = self._path.address.ip.packed
+        with suppress(OSError):  # a firewall may forbid it
+            departure = self._exchange(
+                lambda: self._capture.send_datagram(source, self._outside),
+                lambda packet: packet.outgoing and packet.kind is Kind.DATAGRAM and packet.device == uplink.name,
+            )
+            if departure is not None:
+                self._results[Step.LOCAL_NAT] = departure.source != source
+
     def _test_reply(self, departure: Packet, simulated: bool) -> None:
         capture, public = self._capture, departure.source
         self._results[Step.NAT] = public != self._path.guest
+        if not self._results[Step.NAT]:  # a portal may have gone together with NAT
+            self._results[Step.LOCAL_NAT] = False
         # A reply to a virtual MAC arrives on the port below it.
         on_macvlan = self._path.uplink and departure.device == device_name(self._path.uplink)
         link = self._kernel.link(self._path.uplink if on_macvlan else departure.device)

@@ -142,6 +142,15 @@ def test_a_captive_portal_is_no_failure(lab: Lab) -> None:
     assert Step.FORWARD not in result.passed
 
 
+@pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
+def test_nat_is_seen_behind_a_captive_portal(lab: Lab, active: bool) -> None:
+    namespace = (lab.a if active else lab.b).namespace
+    with changed(namespace, (f"nft '{PORTAL}'", f"nft '{NAT}'")):
+        assert trace(namespace, 4, active).results[Step.LOCAL_NAT]
+        namespace.run("nft", "delete table inet firmware")
+        assert not trace(namespace, 4, active).results[Step.LOCAL_NAT]
+
+
 def test_a_trace_leaves_no_route_and_no_filter(lab: Lab) -> None:
     assert trace(lab.b.namespace, 4, active=False).results[Step.REPLY]
     assert lab.b.namespace.run("ip", "route", "show", "proto", "75") == ""

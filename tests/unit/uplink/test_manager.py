@@ -142,7 +142,7 @@ def test_a_fault_of_the_passive_gateway_fails_its_proof_until_it_is_mended(pair)
     assert pair.b.repaired == [("lan0", "wan0")]
 
 
-@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "were not seen")])
+@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "was not seen")])
 def test_a_site_without_a_way_for_test_packets_has_no_alarm_and_says_so(pair, result, text):
     pair.a.result = pair.b.result = result
     pair.run()
