@@ -125,8 +125,7 @@ class UplinkManager(Manager):
             text = Sentence("The guests' way to the internet cannot be tested. %(why)s", why=self._problem.message)
             yield Alarm("uplink", "warning", text, self._problem.remedy)
         for watch in self._watches.values():
-            # A port with shared addresses has its own alarm for the carrier.
-            if (fault := watch.fault) and not (fault is Step.CARRIER and watch.trace.uplink in self._ports):
+            if fault := watch.fault:
                 yield alarm_of(fault, watch.path, watch.trace, self._role == "active", watch.is_worse_than_peer)
 
     def proofs(self) -> Iterator[Proof]:
@@ -232,6 +231,8 @@ class UplinkManager(Manager):
         except CannotInject as error:
             trace = Trace()
             self._problem = error
+        if Step.CARRIER in trace.failed and trace.uplink in self._ports:  # that has its own alarm, proof and cause
+            trace = Trace()
         if self._cluster.role() != self._role:
             self._soon(UPLINK_JOB)
             return

@@ -156,6 +156,7 @@ class PathWatch:
             self._peer_wins = 0
             return
         lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
-        # Either end may be why the gateways do not hear each other.
-        wins = peer.fit and self.fault not in (*peer.failed, Step.PEER) and not lacks_uplink
+        is_ambiguous = self.fault is Step.PEER  # either end may be why the gateways do not hear each other
+        is_pinged = self.fault is Step.PING and Step.PING in peer.passive  # the peer's own pings decide
+        wins = peer.fit and self.fault not in peer.failed and not (lacks_uplink or is_ambiguous or is_pinged)
         self._peer_wins = self._peer_wins + 1 if wins else 0
