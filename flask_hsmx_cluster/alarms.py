@@ -17,7 +17,9 @@ TOPICS = {
         "links": "path loss mtu hold carrier unseen restart peer arbiter",
         "settings": "settings reference stale_wait conflict refused stray own_address port link address not_forwarding",
         "conflict": "settings_conflict",
-        "networks": "missing routes routing advertise other_router enslaved unreachable sysctl proxy_arp virtual_mac",
+        "networks": (
+            "missing routes routing advertise other_router enslaved unreachable uplink sysctl proxy_arp virtual_mac"
+        ),
         "data": "data database degraded stale wal apply not_following not_ready",
         "coverage": "scopes schema table column",
         "services": "services service hook hooks check guests standby conntrack",

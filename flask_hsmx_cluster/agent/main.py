@@ -33,6 +33,7 @@ from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
 from ..settings import trial
 from . import readiness, state_disk
+from ..uplink.tracer import Tracer
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
@@ -163,6 +164,7 @@ def run(config: AgentConfig) -> None:
         soon=jobs.soon,
         leave=leave,
         arbiter=arbiter,
+        tracer=Tracer(),
         post=partial(post, stalled=set()),
     )
 

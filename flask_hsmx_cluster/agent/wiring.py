@@ -40,6 +40,8 @@ from ..services.manager import LOOK_JOB, SET_UP_JOB, ServicesManager
 from ..settings.manager import SettingsManager
 from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
+from ..uplink.manager import UplinkManager
+from ..uplink.tracer import Tracer
 from ..verbs import MAX_MAINTENANCE_S
 from .active_gateway import ActiveGateway
 from .cluster import Cluster
@@ -72,6 +74,7 @@ class Agent(ABC):
     :param files: the files worker; None: no files are synchronised.
     :param soon: runs a job now.
     :param leave: ends this process without a handover.
+    :param tracer: sends test packets through the kernel; None: the uplink is not watched.
     """
 
     def __init__(
@@ -88,6 +91,7 @@ class Agent(ABC):
         soon: Callable[[str], None] = lambda _name: None,
         arbiter: ArbiterManager | None = None,
         leave: Callable[[], None] = lambda: None,
+        tracer: Tracer | None = None,
     ) -> None:
         self._config, self._store, self._heartbeat, self._arbiter = config, store, heartbeat, arbiter
         self._job_report, self._soon, self._leave = job_report, soon, leave
@@ -139,6 +143,7 @@ class Agent(ABC):
             self._settings,
             self._interfaces,
             self._networks,
+            UplinkManager(self._cluster, self._rpc, tracer, soon) if tracer else None,
             self._settings.trials,
             self._path_mtu,
             self._firewall,

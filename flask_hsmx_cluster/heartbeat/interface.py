@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Protocol
 
 from ..decision.model import Cause
@@ -62,6 +62,9 @@ class HeartbeatService(Protocol):
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         """Take the result of a health check."""
+
+    def report_repair(self, ports: Collection[str]) -> None:
+        """Clear the faults that these ports had while this gateway was active: a probe has seen them end."""
 
     def block_return(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""

@@ -166,6 +166,7 @@ def _alarm_subject(key: str) -> str:
         "carrier": _("no carrier on %(name)s", name=name),
         "unseen": _("virtual IP on %(name)s", name=name),
         "conflict": _("address conflict on %(name)s", name=name),
+        "uplink": _("way to the internet from %(name)s", name=name),
         "missing": _("interface %(name)s is missing", name=name),
     }
     if name and subject in about:

@@ -167,9 +167,9 @@ class UplinkManager(Manager):
             if step := watch.failure:
                 text = describe_failure(step, watch.path, watch.trace)
                 return Proof("uplink", subject, False, text, observed_at, max_age_s)
-        if self._problem is not None:  # this must not forbid every failover; the alarm names it
-            text = self._problem.message
-        elif watches:
+        if self._problem is not None:  # nothing was seen; the alarm says why
+            return Proof("uplink", subject)
+        if watches:
             routed = [watch for watch in watches if watch.trace.results.get(Step.ROUTE)]
             weakest = min(routed or watches, key=lambda watch: watch.trace.results.get(Step.REPLY, False))
             text = describe_success(weakest.path, weakest.trace)
