@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import signal
+import sqlite3
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ from flask_hsmx_cluster.pppoe.config import Connection
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 
-from ..upgrade.installation import Installation, released_versions, take_out
+from ..upgrade.installation import Installation, releases, take_out
 from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
 from .test_notifications import KEY, Monitor
 from .test_restart import service_manager, term
@@ -29,17 +30,18 @@ from .test_restart import service_manager, term
 pytestmark = needs_postgres
 
 
-@pytest.fixture(params=released_versions())
+@pytest.fixture(params=releases())
 def released(request: pytest.FixtureRequest) -> Iterator[Path]:
-    """A released version's package and firmware."""
+    """A released version's package and firmware, in a directory that is named for the version."""
     with tempfile.TemporaryDirectory(prefix="upgrade-") as directory:
         os.chmod(directory, 0o755)  # the gateways' users read it
-        yield take_out(request.param, Path(directory, request.param))
+        yield take_out(releases()[request.param], Path(directory, request.param))
 
 
 @pytest.fixture
 def lab(released: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
-    monkeypatch.setattr(postgres, "_image", postgres._image.__wrapped__)  # 0.1.0 joins no copy of a database
+    if released.name == "0.1.0":  # it joins no copy of a database
+        monkeypatch.setattr(postgres, "_image", postgres._image.__wrapped__)
     lab = Lab(sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True)
     for gateway in lab.gateways:
         gateway.environment["PYTHONPATH"] = str(released.parent / gateway.name)
@@ -59,6 +61,8 @@ def monitor(lab: Lab) -> Iterator[Monitor]:
 def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, monitor: Monitor) -> None:
     begin(lab)
     version = version_of(lab.a)
+    assert version == released.name
+    recorded = record(lab) if version != "0.1.0" else set()
     before = stored(lab)
     assert all(before.values()), before
     with (
@@ -87,6 +91,7 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
     assert in_order(lab) is lab.b
     same(lab.b, lab.a)
     assert stored(lab) == before
+    assert not recorded or recorded <= records(lab)
     assert version not in map(version_of, lab.gateways)
     with connect(lab.a) as connection:
         notes = {note for (note,) in connection.execute("SELECT note FROM voucher").fetchall()}
@@ -103,6 +108,7 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
     follow_recipe(lab, lab.a, released)
     assert version_of(lab.a) == version
     assert stored(lab) == before and vouchers(lab.a) == vouchers(lab.b), "nothing is lost by going back"
+    assert not recorded or recorded <= records(lab)
 
 
 # What is stored ------------------------------------------------------------------------------------------------------
@@ -171,6 +177,35 @@ def stored(lab: Lab) -> dict[str, list[Any]]:
         }.items():
             found.setdefault(name, []).extend(rows)
     return found
+
+
+def record(lab: Lab) -> set[tuple[object, ...]]:
+    """Rehearse once, and return the records. Version 0.1.0 has none."""
+    wait_until(lambda: not lab.a.call("rehearsal")["obstacles"], lambda: str(lab.a.call("rehearsal")))
+    lab.a.call("rehearsal_begin", fail_back=True)
+    wait_until(lambda: all(has_rehearsed(gateway) for gateway in lab.gateways))
+    if in_order(lab) is lab.b:
+        hand_over(lab, lab.a)
+    wait_until(lambda: len({row[:2] for row in records(lab)}) == 6, lambda: str(records(lab)))
+    return records(lab)
+
+
+def has_rehearsed(gateway: Gateway) -> bool:
+    return any(sheet["result"] != "running" for sheet in gateway.call("rehearsal")["sheets"])
+
+
+def records(lab: Lab) -> set[tuple[object, ...]]:
+    """Return each gateway's sheets of rehearsals, and the events and samples in its history."""
+    rows: set[tuple[object, ...]] = set()
+    for gateway in lab.gateways:
+        for sheet in gateway.call("rehearsal")["sheets"]:
+            rows.add((gateway.name, "sheet", sheet["id"], sheet["result"], sheet["ended_at"]))
+        assert gateway.call("history")["lanes"]  # an agent replaces a file that it cannot read
+        with closing(sqlite3.connect(f"file:{gateway.state}/history.sqlite?mode=ro", uri=True)) as history:
+            for table in ("event", "sample"):
+                query = f"SELECT node, id, at FROM {table} JOIN gateway ON gateway = number"
+                rows.update((gateway.name, table, *row) for row in history.execute(query))
+    return rows
 
 
 # Upgrading -----------------------------------------------------------------------------------------------------------

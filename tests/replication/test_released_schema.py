@@ -16,17 +16,27 @@ from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.store import stream
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
-from ..upgrade.installation import released_versions, take_out
+from ..upgrade.installation import releases, take_out
 from .conftest import Pair
 from .side import NODE_IDS, Side
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO voucher VALUES (1, 'first')"
-#: What the replicator of 0.1.0 does at its start.
+#: Where each release has the functions of PREPARE.
+IMPORTS = {
+    "0.1.0": """
+from flask_hsmx_cluster.replication import channel as subscriptions, guard as write_fence
+from flask_hsmx_cluster.replication.database import connect
+""",
+    "0.2.0": """
+from flask_hsmx_cluster.replication import subscriptions, write_fence
+from flask_hsmx_cluster.replication.connections import connect
+""",
+}
+#: What a released database worker does at its start.
 PREPARE = """
 import sys
-from flask_hsmx_cluster.replication import channel, guard, schema
-from flask_hsmx_cluster.replication.database import connect
+from flask_hsmx_cluster.replication import schema
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 scope = Scope((TableScope("public", "voucher", "shared"),))
@@ -34,9 +44,9 @@ dsn, own, peer = sys.argv[1:]
 with connect(dsn) as connection:
     make_roles(connection, [])
     schema.install(connection, own, peer)
-    channel.publish(connection, scope)
-    guard.arm(connection, scope)
-    channel.make_slots(connection, scope, peer)
+    subscriptions.publish(connection, scope)
+    write_fence.arm(connection, scope)
+    subscriptions.make_slots(connection, scope, peer)
 """
 #: What it may have stored.
 STORED = """
@@ -49,15 +59,16 @@ COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 """
 
 
-@pytest.mark.parametrize("commit", released_versions())
+@pytest.mark.parametrize("version", releases())
 def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
-    commit: str, pair: Pair, tmp_path: Path
+    version: str, pair: Pair, tmp_path: Path
 ) -> None:
-    released = take_out(commit, tmp_path / "released")
+    released = take_out(releases()[version], tmp_path / "released")
 
     def prepare() -> None:
         environment = {**os.environ, "PYTHONPATH": str(released)}
-        subprocess.run([sys.executable, "-c", PREPARE, pair.a.dsn, *NODE_IDS], env=environment, cwd="/", check=True)
+        program = IMPORTS[version] + PREPARE
+        subprocess.run([sys.executable, "-c", program, pair.a.dsn, *NODE_IDS], env=environment, cwd="/", check=True)
 
     with pair.a.connect() as connection:
         connection.execute(TABLES)

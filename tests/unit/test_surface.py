@@ -17,10 +17,13 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.settings.revisions import Revision, RevisionRefused
+from flask_hsmx_cluster.version import __version__
 
+from ..upgrade.installation import releases
 from ..upgrade.surface import KEY, examples, surface
 
-RELEASED = sorted((Path(__file__).parents[1] / "upgrade").glob("released-*.txt"))
+RECORDS = Path(__file__).parents[1] / "upgrade"
+RELEASED = sorted(RECORDS.glob("released-*.txt"))
 #: Facts whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
 #: The explanation in a rule for a table is prose, too.
@@ -54,6 +57,13 @@ def test_everything_released_is_there_as_it_was(release: Path, present: dict[str
         if not is_kept(name, before, present.get(name))
     ]
     assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
+
+
+@pytest.mark.parametrize("version", releases())
+def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version: str) -> None:
+    expected = {"released", "node-store"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
+    assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
+    assert version != __version__
 
 
 def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:

@@ -16,9 +16,14 @@ PACKAGE = "flask_hsmx_cluster"
 MANUAL = REPOSITORY / "docs" / "installation.md"
 
 
+def releases() -> dict[str, str]:
+    """Return the commit of each released version, as the manual names them."""
+    return dict(re.findall(r"^\| ([0-9.]+) \| `([0-9a-f]{7,40})` \|", MANUAL.read_text(), re.MULTILINE))
+
+
 def released_versions() -> list[str]:
-    """Return the commits of the released versions, as the manual names them."""
-    return re.findall(r"^\| [0-9.]+ \| `([0-9a-f]{7,40})` \|", MANUAL.read_text(), re.MULTILINE)
+    """Return the commits of the released versions."""
+    return list(releases().values())
 
 
 def take_out(commit: str, target: Path) -> Path:
