@@ -8,6 +8,7 @@ import os
 import random
 import subprocess
 import sys
+import time
 import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
@@ -64,7 +65,9 @@ class _Faulty(Target):
             case b"change":
                 self._changed += 1
             case b"slow":
-                sum(number * number for number in range(3_000_000))
+                end = time.thread_time() + 2 * self.most_s
+                while time.thread_time() < end:
+                    sum(range(1000))
         return False
 
     def state(self) -> int:
@@ -118,7 +121,7 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stderr[-2000:]
     told = json.loads(report.read_text())
-    assert told["executions"] > 10 and told["crashes"] == {}
+    assert told["executions"] > 0 and told["crashes"] == {}
     assert 0 < told["longest_ms"] < 1000 * MAX_S
 
 

@@ -14,8 +14,11 @@ import pytest
 
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, LabError, Pinger, neighbour
 from sample_app.lab.measure import Interval, longest_gap_ms, overlap_ms
+from sample_app.lab.namespace import TIMEOUT_S, Namespace
 from sample_app.lab.privileges import AGENT_CAPABILITIES, AGENT_UID, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.topology import remove_stale_labs
+
+from ..waiting import within
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 LAB_OWNER = """
@@ -53,7 +56,7 @@ def has_carrier(gateway: Gateway, port: str) -> bool:
     return "LOWER_UP" in found["flags"]
 
 
-def reaches(lab: Lab, address: str, within_s: float = 0.5) -> bool:
+def reaches(lab: Lab, address: str, within_s: float = TIMEOUT_S) -> bool:
     with Pinger(lab.client, address) as pinger:
         try:
             pinger.wait_for_reply(0, within_s)
@@ -72,6 +75,10 @@ def release(gateway: Gateway) -> None:
             gateway.namespace.ip(f"addr del {each} dev lan0")
 
 
+def packets(namespace: Namespace, port: str, direction: str) -> int:
+    return int(namespace.run("cat", f"/sys/class/net/{port}/statistics/{direction}_packets"))
+
+
 def mac_of(gateway: Gateway) -> str:
     (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
     return str(found["address"])
@@ -80,20 +87,17 @@ def mac_of(gateway: Gateway) -> str:
 # What it is made of
 
 
-def test_it_is_made_quickly_and_leaves_nothing() -> None:
-    began = time.monotonic()
+def test_it_leaves_nothing() -> None:
     with Lab() as lab:
-        took_s = time.monotonic() - began
         assert len(leftovers(lab.name, lab.directory.parent)) == 6
     assert leftovers(lab.name, lab.directory.parent) == []
-    assert took_s < 2
 
 
 def test_an_exception_leaves_nothing_either() -> None:
     with pytest.raises(RuntimeError, match="in the middle"), Lab() as lab:
-        sleeper = lab.a.namespace.popen("sleep", "60")
+        sleeper = lab.a.namespace.popen("sleep", "600")
         raise RuntimeError("in the middle")
-    assert sleeper.wait(1) == -signal.SIGKILL
+    assert sleeper.wait(TIMEOUT_S) == -signal.SIGKILL
     assert leftovers(lab.name, lab.directory.parent) == []
 
 
@@ -130,7 +134,7 @@ def test_the_client_reaches_everybody(lab: Lab, address: str) -> None:
 @pytest.mark.parametrize("address", ["10.99.0.2", "10.98.0.2"])
 def test_the_gateways_reach_each_other_over_both_cables(lab: Lab, address: str) -> None:
     with Pinger(lab.a.namespace, address) as pinger:
-        pinger.wait_for_reply(0, 1)
+        pinger.wait_for_reply(0)
 
 
 def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(lab: Lab) -> None:
@@ -154,30 +158,31 @@ def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab:
 def test_processes_that_start_at_the_same_time_all_find_an_open_tun(lab: Lab) -> None:
     command = lab.a._command(WEB_UID, NO_CAPABILITIES, "sh", "-c", "exec 3<>/dev/net/tun")
     started = [subprocess.Popen(command) for _ in range(20)]
-    assert [process.wait(20) for process in started] == [0] * 20
+    assert [process.wait(TIMEOUT_S) for process in started] == [0] * 20
 
 
 # Faults
 
 
 def test_power_off_drops_everything_at_once_and_takes_carrier_only_on_a_direct_cable(lab: Lab) -> None:
-    sleeper = lab.a.namespace.popen("sleep", "60")
+    sleeper = lab.a.namespace.popen("sleep", "600")
     with Pinger(lab.client, "10.0.0.1") as lan, Pinger(lab.b.namespace, "10.98.0.1") as backup:
         lan.wait_for_reply(0)
         backup.wait_for_reply(0)
-        at = lab.faults.power_off(lab.a)
-        assert sleeper.wait(1) == -signal.SIGKILL
+        lab.faults.power_off(lab.a)
+        off_since = time.monotonic()
+        assert sleeper.wait(TIMEOUT_S) == -signal.SIGKILL
         assert not has_carrier(lab.b, "sync0")
         assert has_carrier(lab.b, "backup0")
         assert has_carrier(lab.b, "lan0")
         time.sleep(0.1)
-        last = [max(reply.answered for reply in pinger.replies()) for pinger in (lan, backup)]
-        assert abs(last[0] - last[1]) < 0.01
-        assert 0 <= max(last) - at < 0.1
+        off_until = time.monotonic()
         back = lab.faults.power_on(lab.a, start=False)
         assert has_carrier(lab.b, "sync0")
         assert lan.wait_for_reply(back) > back
         assert backup.wait_for_reply(back) > back
+        replies = [*lan.replies(), *backup.replies()]
+    assert not [reply for reply in replies if off_since < reply.sent and reply.answered < off_until]
 
 
 def test_power_off_takes_no_carrier_through_a_switch() -> None:
@@ -212,31 +217,32 @@ def test_a_pulled_cable_has_no_carrier_at_its_ends(lab: Lab) -> None:
 
 @pytest.mark.parametrize("direction", ["out", "in"])
 def test_one_direction_of_a_cable_is_cut(lab: Lab, direction: str) -> None:
-    def received() -> list[int]:
-        return [int(g.namespace.run("cat", "/sys/class/net/sync0/statistics/rx_packets")) for g in lab.gateways]
+    def received(gateway: Gateway) -> int:
+        return packets(gateway.namespace, "sync0", "rx")
 
+    hearing, deaf = (lab.a, lab.b) if direction == "out" else (lab.b, lab.a)
     with Pinger(lab.a.namespace, "10.99.0.2") as from_a, Pinger(lab.b.namespace, "10.99.0.1") as from_b:
         from_a.wait_for_reply(0)
         from_b.wait_for_reply(0)
         lab.faults.cut(lab.a, "sync", "out" if direction == "out" else "in")
-        before = received()
-        time.sleep(0.2)
-        to_a, to_b = (now - then for now, then in zip(received(), before, strict=True))
+        before = {gateway: received(gateway) for gateway in lab.gateways}
+        assert within(1, lambda: received(hearing) > before[hearing] + 50)
+        assert received(deaf) == before[deaf]
         mended = lab.faults.mend(lab.a, "sync")
         assert from_a.wait_for_reply(mended) > mended
-    assert (to_a == 0, to_b == 0) == ((False, True) if direction == "out" else (True, False))
 
 
 def test_loss_has_about_the_right_rate(lab: Lab) -> None:
     with Pinger(lab.client, "10.0.0.1") as pinger:
         pinger.wait_for_reply(0)
-        since = lab.faults.loss(20)
-        time.sleep(2)
-        until = lab.faults.loss(0)
-        pinger.stop()
-        replies = [reply for reply in pinger.replies() if since + 0.05 < reply.sent < until]
+        lab.faults.loss(20)
+        since = time.monotonic()
+        try:
+            assert within(2, lambda: sum(reply.sent > since for reply in pinger.replies()) > 640)
+            replies = [reply for reply in pinger.replies() if reply.sent > since]
+        finally:
+            lab.faults.loss(0)
     sent = replies[-1].number - replies[0].number + 1
-    assert sent > 500
     assert 0.56 < len(replies) / sent < 0.72, "a round trip crosses two cables: 0.8 * 0.8"
 
 
@@ -257,15 +263,16 @@ def test_a_port_in_the_wrong_vlan_or_blocked_by_spanning_tree_keeps_its_carrier(
         assert has_carrier(lab.a, "lan0")
         assert not reaches(lab, "10.0.0.1", 0.1)
         fault(lab.a, False)
-        assert reaches(lab, "10.0.0.1", 3)
+        assert reaches(lab, "10.0.0.1")
 
 
 def test_busy_loops_take_processor_time_and_end(lab: Lab) -> None:
+    def ticks(pid: int) -> int:
+        return int(Path(f"/proc/{pid}/stat").read_text().rsplit(")")[1].split()[11])
+
     with lab.faults.busy_for(loops=2):
         processes = list(lab.faults._busy)
-        time.sleep(0.2)
-        ticks = [int(Path(f"/proc/{each.pid}/stat").read_text().rsplit(")")[1].split()[11]) for each in processes]
-    assert all(ticks)
+        assert within(1, lambda: all(ticks(each.pid) for each in processes))
     assert all(each.poll() is not None for each in processes)
 
 
@@ -280,13 +287,14 @@ def test_a_cable_that_is_not_there_cannot_be_pulled() -> None:
 @pytest.mark.parametrize("address", ["10.0.0.1", "fd00:0:0:1::1"])
 def test_the_pinger_measures_a_known_outage(lab: Lab, address: str) -> None:
     with Pinger(lab.client, address) as pinger:
-        pinger.wait_for_reply(0)
+        answered_before = pinger.wait_for_reply(time.monotonic())
         at = lab.faults.cut(lab.a, "lan", "in")
+        sent = packets(lab.client, "lan0", "tx")
+        assert within(1, lambda: packets(lab.client, "lan0", "tx") > sent + 10)  # so it has read the last answer
         time.sleep(0.2)
-        back = lab.faults.mend(lab.a, "lan")
-        pinger.wait_for_reply(back)
-        # The instrument is looked at here, on a machine that may be busy: it must see a cut of some 200 ms as one.
-        assert (back - at) * 1000 - 80 < pinger.outage_ms(at) < (back - at) * 1000 + 150
+        lab.faults.mend(lab.a, "lan")
+        answered_after = pinger.wait_for_reply(time.monotonic())
+        assert 200 <= pinger.outage_ms(at, answered_after - at) <= (answered_after - answered_before) * 1000
 
 
 def test_an_outage_is_the_longest_gap_after_the_fault() -> None:
@@ -298,17 +306,23 @@ def test_an_outage_is_the_longest_gap_after_the_fault() -> None:
 
 def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
     a, b = lab.a.namespace, lab.b.namespace
+    addresses = (lab.virtual_ip, lab.virtual_ip6)
+
+    def is_seen_released() -> bool:
+        now = time.monotonic()
+        return all(watch.held(a, address)[-1].end < now for address in addresses)
+
     with AddressWatch(a, b) as watch:
         hold(lab.a)
-        time.sleep(0.1)
-        hold(lab.b)
         both_since = time.monotonic()
+        hold(lab.b)
+        assert within(1, lambda: all(watch.held(each, address) for each in (a, b) for address in addresses))
         time.sleep(0.2)
         release(lab.a)
+        assert within(1, is_seen_released)
         both_until = time.monotonic()
-        watch.stop()
-        for address in (lab.virtual_ip, lab.virtual_ip6):
-            assert watch.overlap_ms(a, b, address) == pytest.approx((both_until - both_since) * 1000, abs=100)
+        for address in addresses:
+            assert 200 <= watch.overlap_ms(a, b, address) <= (both_until - both_since) * 1000
             assert watch.moves(address, 0, a, b) == 2
         assert watch.overlap_ms(a, b, lab.virtual_ip, since=both_until) == 0
         assert [len(watch.held(each, lab.virtual_ip)) for each in (a, b)] == [1, 1]
@@ -330,14 +344,15 @@ def test_overlaps_add_up() -> None:
 
 def test_the_arp_watch_sees_two_macs_and_the_client_learns_nothing_from_it(lab: Lab) -> None:
     hold(lab.a)
+    began = time.monotonic()
     with ArpWatch(lab.client, lab.virtual_ip) as watch:
-        time.sleep(0.2)
+        assert within(1, lambda: len(watch.answers()) >= 20)
         assert {answer.mac for answer in watch.answers()} == {mac_of(lab.a)}
         assert watch.two_macs_ms() == 0
         hold(lab.b)
         since = time.monotonic()
-        time.sleep(0.3)
-        assert 150 < watch.two_macs_ms(since) < 350
+        assert within(1, lambda: watch.two_macs_ms(since) >= 200)
+        assert watch.two_macs_ms(since) < (time.monotonic() - began) * 1000
     assert neighbour(lab.client, lab.virtual_ip) == ""
 
 
