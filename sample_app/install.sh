@@ -30,7 +30,8 @@ install_packages() {
         mkdir -p /etc/postgresql-common/createcluster.d
         echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/hsmx-lab.conf
     fi
-    for need in conntrackd:conntrackd etcd-server:etcd openssh-server:ssh kea-dhcp4-server:kea-dhcp4-server; do
+    for need in conntrackd:conntrackd etcd-server:etcd openssh-server:ssh kea-dhcp4-server:kea-dhcp4-server \
+        prometheus:prometheus; do
         unit=/etc/systemd/system/${need#*:}.service
         if [[ " ${missing[*]} " == *" ${need%%:*} "* && ! -e $unit ]]; then
             mkdir -p /etc/systemd/system
@@ -41,7 +42,7 @@ install_packages() {
         >/dev/null || fail "apt-get could not install: ${missing[*]}"
 }
 
-# prepare_python REPOSITORY EXTRAS - make the virtual environment with the package and its extras in it.
+# prepare_python REPOSITORY EXTRAS - make the virtual environment with the package, editable, and its extras.
 # Sets $venv. (The lab lets its unprivileged users read both, even below a closed directory such as /root.)
 prepare_python() {
     local repository=$1 extras=$2 stamp
@@ -50,14 +51,13 @@ prepare_python() {
     mkdir -p "$venv"
     exec {lock}>"$venv/lock"
     flock "$lock" # Somebody may have started the demo and the tests at once.
-    stamp=$extras-$(cd "$repository" && find setup.cfg pyproject.toml flask_hsmx_cluster -type f ! -name '*.pyc' -print0 |
-        sort -z | xargs -0 sha256sum | sha256sum | cut -d' ' -f1)
+    stamp=$extras-$(sha256sum "$repository"/{setup.cfg,pyproject.toml} | sha256sum | cut -d' ' -f1) # with their paths
     if [[ ! -e $venv/stamp-$stamp ]]; then
         say "Installing the package with its extras [$extras] into $venv"
         [[ -x $venv/bin/python ]] || (umask 022 && "$base_python" -m venv "$venv") || fail "the virtual environment could not be made"
-        (umask 022 && "$venv/bin/pip" install --quiet --disable-pip-version-check "$repository[$extras]") >&2 ||
+        (umask 022 && "$venv/bin/pip" install --quiet --disable-pip-version-check --editable "$repository[$extras]") >&2 ||
             fail "pip could not install the package"
-        rm -rf "$repository/build" "$venv/stamp-$extras-"*
+        rm -rf "$repository/flask_hsmx_cluster.egg-info" "$venv/stamp-$extras-"*
         touch "$venv/stamp-$stamp"
     fi
     exec {lock}>&-

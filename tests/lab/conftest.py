@@ -14,6 +14,8 @@ import pytest
 from sample_app.lab import Gateway, Lab, form
 
 _HERE = Path(__file__).parent
+#: It runs first, so that no worker is left alone with it at the end.
+_LONGEST = _HERE / "test_upgrade.py"
 _PROGRAMS = ("ip", "bridge", "nft", "setpriv", "ss")
 
 
@@ -27,6 +29,7 @@ def lab() -> Iterator[Lab]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items.sort(key=lambda item: item.path != _LONGEST)
     reason = _missing()
     for item in items:
         if _HERE in item.path.parents:
