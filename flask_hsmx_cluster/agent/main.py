@@ -193,9 +193,8 @@ def run(config: AgentConfig) -> None:
     jobs.every("check the disk", DISK_INTERVAL_S, check_disk, apart=True)
     if url := config.database_url:
         check_database = partial(report, loop, CauseKind.DATABASE, lambda: database_is_silent(url))
-        period_s = (
-            DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
-        )  # SQLite has no server that could fail
+        # SQLite has no server that could fail.
+        period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
         jobs.every("check the database", period_s, check_database, apart=True)
 
     def start_jobs(found: Periodic) -> None:

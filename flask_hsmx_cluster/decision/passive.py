@@ -486,13 +486,14 @@ class Passive:
         alone = core.now - vouched > max(ARP_ALONE_LEASES * timing.lease_s, grace_s) and self._arp_alone_is_not_enough()
         if alone and may_claim and core.arbiter.consents():
             self.hold = None
+            # Not out_of_hold: a guest could undo every failover with forged answers.
             core.claim(
                 FORGEABLE,
                 (
                     Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
                     *core.arbiter.in_words(),
                 ),
-            )  # not out_of_hold: a guest could undo every failover with forged answers
+            )
             return
         silent = all(port.unanswered >= questions for port in readable)
         # Silence shows the lease's end only on a port that saw an answer in this hold and has kept its carrier since.

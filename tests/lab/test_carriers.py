@@ -78,9 +78,8 @@ def test_a_carrier_that_changes_while_settings_come_into_force_is_known(
     with lab.a.namespace.entered():
         link("down" if state == "up" else "up")
         during: dict[str, Callable[[], None]] = {change: lambda: link(state)}
-        loop = HeartbeatLoop(
-            StoreWriter(Ledger(lambda: during.pop("first", lambda: None)())), TermMemory(tmp_path), 5555
-        )  # type: ignore[arg-type]
+        writer = StoreWriter(Ledger(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
+        loop = HeartbeatLoop(writer, TermMemory(tmp_path), 5555)
 
         def build(membership: Membership, _found: object) -> dict[str, PortFrames]:
             if membership.revision == 2:

@@ -146,7 +146,7 @@ def test_the_passive_gateway_reaches_the_outside_through_the_active_one(lab: Lab
     passive = lab.other(active)
     assert within(15, lambda: shown_of(passive, "passive_internet").get("state") == "reachable")
     assert shown_of(passive, "passive_internet")["through_peer"]
-    assert seen_from_outside(passive, lab) == lab.wan_ip
+    assert within(3, lambda: seen_from_outside(passive, lab) == lab.wan_ip)
     assert shown_of(active, "passive_internet")["state"] == "lending"
 
 
@@ -172,7 +172,7 @@ def test_the_way_out_changes_sides_with_the_role(lab: Lab) -> None:
     assert within(5, lambda: routes in active.namespace.run("ip", "route"))
     assert within(5, lambda: routes not in passive.namespace.run("ip", "route"))
     assert within(5, lambda: seen_from_outside(active, lab) == lab.wan_ip)
-    assert seen_from_outside(passive, lab) == lab.wan_ip
+    assert within(3, lambda: seen_from_outside(passive, lab) == lab.wan_ip)
 
     def lends(gateway: Gateway) -> bool:
         return "chain translated" in gateway.namespace.run("nft", "list", "ruleset")

@@ -47,9 +47,10 @@ def test_the_passive_refuses_shared_data_and_takes_its_own(lab: Lab, active: Gat
 
 def test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
-        time.sleep(1)
+        wait_until(lambda: len(writers.acknowledged) > 100)
         active.cli("failover")
-        time.sleep(2)
+        before = len(writers.acknowledged)
+        wait_until(lambda: len(writers.acknowledged) > before + 100)
     wait_for_roles(lab, active=lab.other(active))
     assert len(writers.acknowledged) == len(set(writers.acknowledged)) > 100
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
@@ -74,7 +75,7 @@ def test_a_hand_over_to_a_database_that_stands_still_is_refused_and_no_write_is(
 def test_power_off_under_load_loses_nothing_that_was_acknowledged(lab: Lab, active: Gateway) -> None:
     survivor = lab.other(active)
     with Writers(lab) as writers:
-        time.sleep(1)
+        wait_until(lambda: len(writers.acknowledged) > 100)
         before = len(writers.acknowledged)
         lab.faults.power_off(active)
         wait_until(lambda: survivor.role() == "active")

@@ -57,8 +57,8 @@ def test_each_field_of_each_table_is_shared_or_kept_as_the_coverage_page_says(la
         name = mirrored[field.name] if field.kind == "mirrored" else field.name
         wait_until(
             lambda field=field, name=name, value=value: field.read(passive, name) == value,  # type: ignore[misc]
-            lambda field=field: f"{field} does not come",
-        )  # type: ignore[misc]
+            lambda field=field: f"{field} does not come",  # type: ignore[misc]
+        )
     assert {table for kind, table in seen if kind == "local"} == ONE_MACHINES | {"interface", "access_point"}
     assert {kind for kind, _ in seen} == {"shared", "bulk", "local", "mirrored"}
     same(active, passive)

@@ -93,7 +93,7 @@ def test_a_lease_outlives_its_gateway(server: str) -> None:
         networks = [{"address": "10.5.0.1/16", "port": "lan1", "name": "guests"}]
         lab.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
         wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
-        assert ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL)
+        wait_until(lambda: ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL))
         wait_until(lambda: guest in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))
         lab.faults.power_off(lab.a)
         wait_until(lambda: lab.b.role() == "active")

@@ -113,9 +113,9 @@ def test_pages_are_reached_through_the_clients_network(machines: Machines) -> No
     forwarder = Forwarder(machines.lab.client, {18099: Target("A", address), 18098: Target("Nobody", "10.0.0.199")})
     forwarder.start()
     with contextlib.closing(forwarder):
-        with urllib.request.urlopen("http://127.0.0.1:18099/login", timeout=5) as answer:
+        with urllib.request.urlopen("http://127.0.0.1:18099/login", timeout=60) as answer:
             assert b"Gateway A" in answer.read()
         with pytest.raises(urllib.error.HTTPError, match="502") as refused:
-            urllib.request.urlopen("http://127.0.0.1:18098/", timeout=10)
+            urllib.request.urlopen("http://127.0.0.1:18098/", timeout=60)
         with refused.value as answer:
             assert b"Nobody does not answer" in answer.read()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed, PairingFailed, RequestRefused
 from sample_app.lab import Gateway, Lab, roles, wait_for_roles
+
+from ..waiting import within
 
 WRONG_CODE = "0000-0000-0000-0000-0000"
 
@@ -40,10 +41,8 @@ def test_settings_reach_a_gateway_that_was_off(lab: Lab) -> None:
     assert not edited(lab.a, boot_hold_s=3)["delivered"]
     assert lab.a.call("settings")["pending"]
     lab.faults.power_on(lab.b)
-    end = time.monotonic() + 20
-    while lab.a.call("settings")["pending"] and time.monotonic() < end:
-        time.sleep(0.2)
-    assert hold_s(lab.b) == 3 and not lab.a.call("settings")["pending"]
+    assert within(20, lambda: not lab.a.call("settings")["pending"])
+    assert hold_s(lab.b) == 3
     wait_for_roles(lab, lab.a)
 
 

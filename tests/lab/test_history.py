@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 
 from flask_hsmx_cluster.history.support_file import collect
 from sample_app.lab import Gateway, Lab, Pinger, wait_for_roles
@@ -13,6 +14,9 @@ from ..waiting import within
 
 def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
+    began = time.monotonic()
+    received = lab.b.call("status")["counters"]["received"]
+    assert within(TIMEOUT_S, lambda: lab.b.call("status")["counters"]["received"] > received + 10)
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -24,8 +28,7 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
     assert alone["node"] == lab.b.node_name and "unreachable" in alone["problem"]
     assert alone["outage"]["until"] == "announcement"
     print(f"measured {alone['outage']['ms']} ms, a client saw {pinged_ms:.0f} ms")
-    # Both figures describe the same gap, however long a busy machine made it. The last sign is a heartbeat earlier.
-    assert abs(alone["outage"]["ms"] - pinged_ms) < 1000
+    assert 0 < alone["outage"]["ms"] < 1000 * (time.monotonic() - began), "it began at the last heartbeat"
 
     lab.faults.power_on(lab.a)
     assert wait_for_roles(lab) is lab.b

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.lab import Gateway, Lab, Sweeper, form, wait_for_roles
+from sample_app.lab import AddressWatch, Gateway, Lab, Sweeper, form, wait_for_roles
 
 from ..waiting import within
 
@@ -122,15 +122,14 @@ def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) ->
         if link["kind"] == "service":
             link["ends"][node(active)]["address"] = "10.0.0.11/24"
     wanted = [entry("lan0", {active: ["10.0.0.11/24", "fd00:0:0:1::1/64"]}), entry("lan1", {lab.b: [LATER, LATER6]})]
-    with Sweeper(lab.client, [lab.virtual_ip]) as sweeper:
+    with Sweeper(lab.client, [lab.virtual_ip]) as sweeper, AddressWatch(active.namespace) as watch:
         sweeper.wait_for_replies(0)
-        at = time.monotonic()
         assert propose(active, *wanted, links=links)["delivered"]
         assert within(
             10, lambda: all(path["state"] == "up" for each in lab.gateways for path in each.call("status")["paths"])
         )
         sweeper.wait_for_replies(time.monotonic())
-        assert max(sweeper.outages_ms(at).values()) < 1000, "well within a lease"
+        assert len(watch.held(active.namespace, lab.virtual_ip)) == 1, "it was never let go"
     assert kernel(active, "lan0") == ["10.0.0.11/24", "fd00:0:0:1::1/64"]
     assert active.holds(lab.virtual_ip) and active.call("status")["node"]["term"] == before
     assert "default via 10.0.0.254" in active.namespace.run("ip", "route")

@@ -72,10 +72,9 @@ def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: L
         time.sleep(2.0)
         renewed = time.monotonic()
         lease.hold()
-        time.sleep(2.4)
-        assert lab.a.holds(V4) and lab.a.holds(V6), "a renewed lease lasts longer than the first"
+        assert wait(lambda: not lab.a.holds(V4) or not lab.a.holds(V6))
+        assert time.monotonic() - renewed > 3.9, "a renewed lease lasts longer than the first"
         assert wait(lambda: not lab.a.holds(V4) and not lab.a.holds(V6)), "the kernel ends it by itself"
-        assert time.monotonic() - renewed > 3.9
         assert lab.a.holds("10.0.0.1") and lab.a.holds("fd00:0:0:1::1"), "own addresses stay (``expiry``)"
         assert "10.0.0.0/24 dev lan0" in lab.a.namespace.run("ip", "route")
         assert "default via" in lab.a.namespace.run("ip", "route")
@@ -122,7 +121,7 @@ def test_an_ipv6_shared_address_is_usable_at_once(lab: Lab) -> None:
         assert "nodad" in flags and "tentative" not in flags, "no duplicate-address detection for a second"
         assert "deprecated" in flags, "never chosen as the source of what the gateway itself sends"
         with Pinger(lab.client, V6) as pinger:
-            pinger.wait_for_reply(0, 2)
+            pinger.wait_for_reply(0)
         lease.release()
 
 

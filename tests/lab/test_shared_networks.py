@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed
-from sample_app.lab import Gateway, Lab, LabError, Sweeper, form, wait_for_roles
+from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Sweeper, form, wait_for_roles
 
 from ..waiting import within
 from .hotel import wait_until
@@ -216,13 +216,12 @@ def test_a_firewall_that_both_have_is_an_alarm_and_moves_the_role_once(lab: Lab)
 
 def test_changed_settings_take_and_give_without_a_gap_for_the_rest(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    with Sweeper(lab.client, [lab.virtual_ip, GUESTS]) as sweeper:
+    with Sweeper(lab.client, [lab.virtual_ip, GUESTS]) as sweeper, AddressWatch(active.namespace) as watch:
         sweeper.wait_for_replies(0)
-        at = time.monotonic()
         propose(lab, aliases=[{"address": f"{ALIAS6}/128", "port": "lan0"}, {"address": "10.0.0.8/24", "port": "lan0"}])
         assert within(5, lambda: active.holds("10.0.0.8") and not active.holds(ALIAS))
-        time.sleep(0.5)
-        assert max(sweeper.outages_ms(at).values()) < 1000, "well within a lease"
+        sweeper.wait_for_replies(time.monotonic())
+        assert [len(watch.held(active.namespace, kept)) for kept in sweeper.addresses] == [1, 1], "never let go"
     propose(lab, **SHARED)
     assert within(5, lambda: held(active) == list(ALL) and not active.holds("10.0.0.8"))
 

@@ -48,7 +48,7 @@ def test_the_device_is_up_only_while_the_address_is_held() -> None:
         lease.hold()
         assert "UP" in link(lab.a, device.name)["flags"]  # type: ignore[operator]
         with Pinger(lab.client, "10.0.0.100") as pinger:
-            pinger.wait_for_reply(0, 3)
+            pinger.wait_for_reply(0)
         assert neighbour(lab.client, "10.0.0.100") == mac
         assert "fe80" not in lab.a.namespace.run("ip", "-6", "addr", "show", "dev", device.name)
         lease.release()
@@ -105,15 +105,15 @@ def test_a_device_that_somebody_deletes_is_made_again(lab: Lab) -> None:
 
 def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, ArpWatch(lab.client, lab.virtual_ip) as arp:
-        pinger.wait_for_reply(0, 3)
+        pinger.wait_for_reply(0)
         mac = neighbour(lab.client, lab.virtual_ip)
         assert mac == link(lab.a, "vm-lan0")["address"] == link(lab.b, "vm-lan0")["address"]
         lab.a.call("failover")
         wait_for_roles(lab, lab.b)
-        pinger.wait_for_reply(time.monotonic(), 3)
+        pinger.wait_for_reply(time.monotonic())
         assert neighbour(lab.client, lab.virtual_ip) == mac
         at = lab.faults.power_off(lab.b)
-        pinger.wait_for_reply(at + 0.5, 3)
+        pinger.wait_for_reply(at + 0.5)
         assert lab.a.role() == "active"
         assert {answer.mac for answer in arp.answers()} == {mac}
         lab.faults.power_on(lab.b)
@@ -122,13 +122,10 @@ def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:
 
 def test_killed_agent_with_a_virtual_mac(lab: Lab) -> None:
     lab.faults.kill_agent(lab.a)
-    deadline = time.monotonic() + 2.5
-    while lab.b.role() != "active" and time.monotonic() < deadline:
-        time.sleep(0.02)
-    assert lab.b.role() == "active", lab.b.log("agent")[-1500:]
+    wait_until(lambda: lab.b.role() == "active", lambda: lab.b.log("agent")[-1500:])
     assert lab.b.holds(lab.virtual_ip) and not lab.a.holds(lab.virtual_ip)
     with Pinger(lab.client, lab.virtual_ip) as pinger:
-        pinger.wait_for_reply(0, 3)
+        pinger.wait_for_reply(0)
 
 
 @pytest.mark.thorough

@@ -14,6 +14,7 @@ REPOSITORY = Path(__file__).parents[2]
 PACKAGE, DOCS = REPOSITORY / "flask_hsmx_cluster", REPOSITORY / "docs"
 PAGES = [
     REPOSITORY / "README.md",
+    REPOSITORY / "CONTRIBUTING.md",
     *sorted(DOCS.glob("*.md")),
     *sorted(PACKAGE.rglob("*.md")),
     *sorted((REPOSITORY / "tests").rglob("*.md")),

@@ -28,7 +28,7 @@ def socket_path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def agent(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
-    for name, verb in VERBS.items():  # these tests run at the lowest priority, and may stand still for seconds
+    for name, verb in VERBS.items():  # on a busy machine a test may stand still for seconds
         monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
     with FakeAgent().listening(socket_path) as agent:
         yield agent

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from sample_app.lab import web_server
+from sample_app.lab.namespace import TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[2]
 APP = """
@@ -40,27 +41,31 @@ def port(tmp_path: Path) -> Iterator[int]:
         yield port
     finally:
         server.terminate()
-        server.wait(20)
+        server.wait(TIMEOUT_S)
 
 
 def connect(port: int) -> socket.socket:
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
-            return socket.create_connection(("127.0.0.1", port), timeout=30)
+            return socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S)
         except ConnectionRefusedError:
             assert time.monotonic() < deadline
             time.sleep(0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sent", [HALF, UNREAD], ids=["half a request", "an answer that nobody takes"])
 def test_who_stalls_does_not_hold_the_threads(port: int, sent: bytes) -> None:
+    with connect(port) as first:  # a connection has the bound only if the server was ready for it
+        first.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
+        assert first.recv(4) == b"HTTP"
     stalled = [connect(port) for _ in range(web_server.threads)]
     try:
         for connection in stalled:
             connection.sendall(sent)
         time.sleep(0.5)
-        asking = http.client.HTTPConnection("127.0.0.1", port, timeout=web_server.STALLED_S * 5)
+        asking = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
         asking.request("GET", "/")
         assert asking.getresponse().status == 200
         asking.close()

@@ -202,6 +202,7 @@ CHECKS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
 @pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
 def test_no_request_gets_an_answer_that_it_does_not_describe(

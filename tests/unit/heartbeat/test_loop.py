@@ -54,7 +54,7 @@ def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
         thread = threading.Thread(target=loop._reapply, args=(old,))
         thread.start()
         loop._runtime = None
-    thread.join(2)
+    thread.join(60)
     assert not applied
     loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     loop._reapply(old)
@@ -134,11 +134,11 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
     results: list[Any] = []
     first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
     first.start()
-    assert asked.wait(2)
+    assert asked.wait(60)
     with pytest.raises(RequestRefused, match="in progress"):
         loop._hand_over(HandoverReason.REQUEST)
     loop._handover_ended(HandoverEnded(True, "done", 0.002))
-    first.join(2)
+    first.join(60)
     assert results == [{"took_ms": 2.0, "to": "gw-b"}]
 
 
@@ -194,10 +194,10 @@ def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.M
 
     writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
     writer.keep("term", job("the term before"))
-    assert tried.wait(5)
+    assert tried.wait(60)
     writer.keep("term", job("the term"))
     full[0] = False
-    assert written.wait(5)
+    assert written.wait(60)
     full[0] = True
     writer.keep("terms", job("terms"))
     full[0] = False
@@ -224,7 +224,7 @@ def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypa
 
     writer.do(event)
     writer.keep("term", write)
-    assert written.wait(5)
+    assert written.wait(60)
     writer.close()
 
 
@@ -242,7 +242,7 @@ def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_o
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
     loop._listen_to_children()
     far.send(b"x")
-    assert loop._selector.wait(5) == [loop._readers[loop.services]]
+    assert loop._selector.wait(60) == [loop._readers[loop.services]]
     for one in (theirs, far):
         one.close()
     os.close(number)

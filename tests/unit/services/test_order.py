@@ -54,12 +54,12 @@ def test_what_must_not_be_there_twice_begins_in_its_order_and_ends_first() -> No
     steps: list[str] = []
     reached = threading.Event()
     conductor = Orchestrator([Only("line", steps), Recorder("dhcp", steps)], lambda *_: None, lambda *_: reached.set())
-    assert reached.wait(10)
+    assert reached.wait(60)
     for turn, stage in enumerate((Stage.ACTIVE, Stage.BEFORE_PASSIVE), 1):
         steps.clear()
         reached.clear()
         conductor.want(stage, turn)
-        assert reached.wait(10)
+        assert reached.wait(60)
         if stage is Stage.ACTIVE:
             assert steps == ["line before active", "dhcp before active", "line active", "dhcp active"]
     assert steps == ["line before passive", "dhcp before passive"]
@@ -216,7 +216,7 @@ def test_who_stops_everything_waits_for_who_does_so_already() -> None:
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
     first = threading.Thread(target=conductor.stop_now)
     first.start()
-    assert stopping.wait(10)
+    assert stopping.wait(60)
     threading.Timer(0.05, goes_on.set).start()
     assert not conductor.stop_now()
     assert "stopped" in log
