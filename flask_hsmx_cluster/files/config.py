@@ -8,11 +8,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from typing import Annotated, Literal
 
-from ..errors import ConfigError
+from ..errors import ClusterError, ConfigError
+from ..sentence import Sentence
 from ..values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
+#: Directory for the files that a pass has displaced. Every version excludes it, because it matches ``*.bak``.
+HOLDING = ".hsmx-displaced.bak"
 #: Backups, certificates with their keys, and the licence are each gateway's own.
 NEVER = (
     "backup",
@@ -46,6 +49,7 @@ NEVER = (
     "*.lic",
     "*.licence",
     "*.license",
+    "lost+found",
     TEMPORARY,
     STAGING,
 )
@@ -59,8 +63,12 @@ FILE_MB, MAX_FILE_MB = 1024, 1024 * 1024
 _NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
 #: Places below which no tree may lie either.
 _NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
+#: Characters that mean something in rsync's configuration.
+_SPECIAL = re.compile(r"[%#;\\\"]")
 #: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
 MAX_PATH, MAX_PATHS = 1000, 200
+#: Links of a tree that are compared with the peer's.
+MAX_LINKS = 20
 Way = Literal["ssh", "rsync"]
 #: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
 FIRST_WITH_SSH = (5, 2, 3)
@@ -147,13 +155,20 @@ class Tree:
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
             raise self._refuse(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
+    def resolved(self) -> Tree:
+        """Return the tree at its real path. rsync follows no link of another user, such as the web app's.
+
+        :raises ClusterError: a link leads to a place that cannot be replicated.
+        """
+        return _ResolvedTree(self.name, os.path.realpath(self.path), self.exclude, self.file_mb)
+
     def _check_path(self) -> None:
         path = self.path
         if not isinstance(path, str) or not path.startswith("/") or not path.isprintable() or len(path) > 1000:
             raise self._refuse("path must be an absolute path of printable characters", "For example /srv/portal.")
         if path != "/" and any(part in ("", ".", "..") for part in path[1:].split("/")):
             raise self._refuse("path must be written without //, . and .., and not end with a slash", "Correct it.")
-        if re.search(r"[%#;\\\"]", path):  # they mean something to rsync's configuration
+        if _SPECIAL.search(path):
             raise self._refuse("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
         if path in _NEVER or any(path.startswith(f"{root}/") for root in _NEVER_BELOW):
             raise self._refuse(f"{path} is a system directory", "Declare only the directory with the firmware's files.")
@@ -167,6 +182,38 @@ class Tree:
 
     def _refuse(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
+
+
+class _ResolvedTree(Tree):
+    """A tree whose links were followed once. A link that appears later must not escape the checks."""
+
+    def resolved(self) -> Tree:
+        return self
+
+    def _check_path(self) -> None:
+        path = self.path
+        if path in _NEVER or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
+            raise unusable_target(self)
+
+
+def unusable_target(tree: Tree) -> ClusterError:
+    """Return the error for a tree whose real path cannot be replicated."""
+    return ClusterError(
+        Sentence(
+            "Directory %(name)s leads to %(path)s, which cannot be replicated.", name=tree.name, path=ascii(tree.path)
+        ),
+        Sentence("Point the link to a directory that holds only these files."),
+    )
+
+
+def is_below(path: str, directory: str) -> bool:
+    """Return whether a path is a directory or lies in it."""
+    return f"{path}/".startswith(f"{directory}/")
+
+
+def is_system_path(path: str) -> bool:
+    """Return whether a path belongs to the operating system, which both gateways have."""
+    return any(is_below(path, directory) for directory in _NEVER if directory not in ("/", "/root", "/var"))
 
 
 @dataclass(frozen=True)
@@ -224,7 +271,7 @@ def check_together(trees: tuple[Tree, ...]) -> None:
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
     for outer in trees:
         for other in trees:
-            if outer is not other and f"{other.path}/".startswith(f"{outer.path}/"):
+            if outer is not other and is_below(other.path, outer.path):
                 raise ConfigError(
                     f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
                     "Declare one of the two.",

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Container, Iterable
+import stat
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
+
+from ..sentence import printable_only
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000
@@ -15,8 +18,32 @@ DELETIONS_WITHIN_S, EVERYDAY = 60.0, 10
 #: Disk space to keep free, bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
-_DONE = re.compile(r"(recv|del\.) +([0-9]{1,19}) (.*)", re.DOTALL)
+_ITEM = re.compile(r"([>c.*])(.).{9}([-rwxsStT]{9}) (?:recv|del\.) +([0-9]{1,19}) (.+)", re.DOTALL)
+_ESCAPED = re.compile(rb"\\#([0-3][0-7]{2})")
 _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """One line of rsync's itemised output.
+
+    :param update: ``>`` received, ``c`` created, ``*`` deleted, or ``.`` if only attributes differ.
+    :param mode: the ``st_mode`` on the active gateway; only in a dry run.
+    """
+
+    update: str
+    path: bytes
+    is_directory: bool = False
+    size: int = 0
+    mode: int = 0
+
+    @property
+    def is_received(self) -> bool:
+        return self.update == ">"
+
+    @property
+    def is_deleted(self) -> bool:
+        return self.update == "*"
 
 
 @dataclass(frozen=True)
@@ -25,7 +52,6 @@ class DryRun:
 
     :param files: files to copy; ``size``: their total size.
     :param deletions: files and directories to delete; ``deleted_files``: files only; ``examples``: a few of those.
-    :param replaced: size of the local files that would be replaced or deleted.
     :param coming: the first few files to copy.
     """
 
@@ -34,42 +60,43 @@ class DryRun:
     deletions: int = 0
     deleted_files: int = 0
     examples: tuple[str, ...] = ()
-    replaced: int = 0
-    coming: tuple[str, ...] = ()
+    coming: tuple[bytes, ...] = ()
 
 
-def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0, new: Container[str] = ()) -> DryRun:
-    """Parse a dry run. Directory names end with a slash, and their size is ignored.
+def items(lines: Iterable[str]) -> Iterator[Item]:
+    """Parse rsync's output. Other lines are skipped, and so is the tree's root."""
+    for match in filter(None, map(_ITEM.fullmatch, lines)):
+        update, kind, permissions, size, name = match.groups()
+        path = _ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), name.removesuffix("/").encode(errors="replace"))
+        if b"\0" in path or {b"", b".", b".."} & set(path.split(b"/")):
+            continue
+        mode = sum(0o400 >> place for place, letter in enumerate(permissions) if letter not in "-ST")
+        mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
+        yield Item(update, path, name.endswith("/"), int(size), mode)
 
-    :param length: returns the size of a local file.
+
+def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
+    """Sum up a dry run.
+
     :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
     """
-    files = size = deletions = deleted_files = replaced = 0
-    examples: list[str] = []
-    coming: list[str] = []
-    for line in lines:
-        found = _DONE.fullmatch(line)
-        if found is None:
-            continue
-        what, its_size, name = found.groups()
-        replaced += length(name)
-        if what == "del.":
-            deletions += 1
-            if not name.endswith("/") and name not in new:
-                deleted_files += 1
-                if len(examples) < _EXAMPLES:
-                    examples.append(name[:200])
-        elif not name.endswith("/"):
-            files += 1
-            size += int(its_size)
-            if len(coming) < EVERYDAY:
-                coming.append(name)
-    return DryRun(files, size, deletions, deleted_files, tuple(examples), replaced, tuple(coming))
+    changes = list(changes)
+    received = [item for item in changes if item.is_received]
+    deleted = [item for item in changes if item.is_deleted]
+    counted = [item.path for item in deleted if not item.is_directory and item.path not in new]
+    return DryRun(
+        files=len(received),
+        size=sum(item.size for item in received),
+        deletions=len(deleted),
+        deleted_files=len(counted),
+        examples=tuple(map(readable, counted[:_EXAMPLES])),
+        coming=tuple(item.path for item in received[:EVERYDAY]),
+    )
 
 
-def without(copied: Container[str], lines: Iterable[str]) -> list[str]:
-    """Remove the lines of a dry run that would transfer a ``copied`` file again."""
-    return [item[0] for item in map(_DONE.fullmatch, lines) if item and (item[1] == "del." or item[3] not in copied)]
+def readable(path: bytes) -> str:
+    """Return a path for people."""
+    return printable_only(path[:200].decode(errors="backslashreplace"), "?")
 
 
 def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:

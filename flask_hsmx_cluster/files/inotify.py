@@ -18,8 +18,8 @@ from ..sentence import Sentence
 _CLOSE_WRITE, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x8, 0x40, 0x80, 0x100, 0x200
 _OVERFLOW, _IGNORED, _ONLYDIR, _DONT_FOLLOW, _IS_DIR = 0x4000, 0x8000, 0x0100_0000, 0x0200_0000, 0x4000_0000
 _MODIFY, _OPEN, _DELETE_SELF, _MOVE_SELF = 0x2, 0x20, 0x400, 0x800
-_EXCL_UNLINK = 0x0400_0000
-_WANTED = _MODIFY | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
+_ATTRIB, _UNMOUNT, _EXCL_UNLINK = 0x4, 0x2000, 0x0400_0000
+_WANTED = _MODIFY | _ATTRIB | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -31,6 +31,7 @@ class Changes:
     :param touched: files that were closed after writing, moved or deleted.
     :param written: files that were written or truncated; ``open``: those not closed since.
     :param created: new names; a write usually follows.
+    :param attributes: files with another mode, owner or time.
     :param whole: the tree needs a rescan, for example because a directory was added or removed.
     """
 
@@ -38,6 +39,7 @@ class Changes:
     written: set[bytes] = field(default_factory=set)
     open: set[bytes] = field(default_factory=set)
     created: set[bytes] = field(default_factory=set)
+    attributes: set[bytes] = field(default_factory=set)
     whole: bool = False
 
 
@@ -86,16 +88,21 @@ class Inotify:
         self._root, self._ignored = root, ignored
         self._changes = _Queue(_WANTED)
         self._opens = _Queue(_OPEN)  # separate, so that readers neither wake us nor crowd out changes
+        # inotify is silent when a mount hides a watched directory. This file signals each change of the mounts.
+        self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
+        self._close_mounts = weakref.finalize(self, os.close, self._mounts)
+        self._remounted = False
         #: Directories beyond the kernel's watch limit. Their changes are detected later.
         self.unwatched: set[bytes] = set()
 
     def close(self) -> None:
         self._changes.close()
         self._opens.close()
+        self._close_mounts()
 
     def add(self, directory: bytes) -> None:
         """Watch a directory, without its subdirectories."""
-        full = self._root + b"/" + directory if directory else self._root
+        full = self._root + b"/" + directory  # with the slash, a root that is a link is followed
         if self._changes.add(full, directory):
             self._opens.add(full, directory)
             self.unwatched.discard(full)
@@ -104,7 +111,9 @@ class Inotify:
 
     def wait(self, timeout_s: float) -> bool:
         """Wait for a change; False on timeout."""
-        return bool(select.select([self._changes.descriptor], [], [], timeout_s)[0])
+        changed, _, remounted = select.select([self._changes.descriptor], [], [self._mounts], timeout_s)
+        self._remounted |= bool(remounted)
+        return bool(changed or remounted)
 
     def opened(self) -> list[bytes]:
         """Return the files opened since the last call, in order."""
@@ -113,13 +122,19 @@ class Inotify:
     def take(self) -> Changes:
         """Return the changes since the last call."""
         changes = Changes()
+        self.wait(0.0)
+        if self._remounted:
+            self._remounted = False
+            changes.whole = True
         for mask, name, path in self._changes.take():
             if name and self._ignored(name):
                 continue
-            if mask & (_OVERFLOW | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
+            if mask & (_OVERFLOW | _UNMOUNT | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
                 changes.whole = True
             elif mask & _CREATE:
                 changes.created.add(path)
+            elif mask & _ATTRIB:
+                changes.attributes.add(path)
             elif mask & _MODIFY:
                 changes.written.add(path)
                 changes.open.add(path)

@@ -11,24 +11,27 @@ import select
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.manager import WorkerManager, problem_status
 from ..agent.scheduler import Periodic
-from ..agent.workers import FilesProcess
+from ..agent.workers import FilesDown, FilesProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..preflight.checks import routes_between
+from ..readiness import Proof
 from ..sentence import Sentence, joined
 from . import peer_replies
 from .config import Files, Tree, Way, way
 from .dry_run import DELETIONS_PART, MAX_DELETIONS
 from .preflight import LOGIN_REMEDY, host_key, login_problem
+from .proof import Comparison, Evidence
 from .status import ACCESS_REMEDY, Seen, tree_state
 
 log = logging.getLogger(__name__)
@@ -36,6 +39,12 @@ log = logging.getLogger(__name__)
 SET_UP, CHANGES, COMPARE, WHOLE = "files: set-up", "files: changes", "files: compare", "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
+#: Replaces that period while a proof is in doubt, s: at first, and once the doubt has lasted.
+DOUBT_INTERVAL_S, LASTING_DOUBT_INTERVAL_S = 0.5, 5.0
+#: A proof that fails for this long is an alarm, s.
+UNPROVEN_TIMEOUT_S = 20.0
+#: A pass that has run for this long explains a failing proof, s.
+LONG_PASS_S = 5.0
 #: Changes wake their job, so its period is long.
 IDLE_S = 60.0
 #: How often the peer's keys are requested, s: once they are known, and before.
@@ -66,6 +75,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._passed = threading.Event()
         self._hearing: object = None
         self._seen = Seen()
+        self._evidence = self._no_evidence()
+        self._proven_at: dict[str, float] = {}  # by tree: when its proof last held, or had a reason not to
+        self._settled_at = boot_time_s()
         self.registry = AlarmRegistry(cluster.store.record)
         self._recorded: dict[str, str] = {}
         rpc.handle("files_facts", self._on_facts)
@@ -76,7 +88,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {
             SET_UP: (SET_UP_INTERVAL_S, self.set_up),
             CHANGES: (IDLE_S, self.tell_changes),
-            COMPARE: (COMPARE_INTERVAL_S, self.compare),
+            COMPARE: (self._compare_interval_s, self.compare),
             WHOLE: (float(self._files.every_s), self.whole_pass),
         }
 
@@ -107,11 +119,13 @@ class FilesManager(WorkerManager[FilesProcess]):
             and role == "passive"
         ):
             self._soon(WHOLE)
+            self._soon(COMPARE)
         self._exchange_facts()
         return f"{role}, over {self._way()}"
 
     def _listen(self) -> None:
         self._mark = None
+        self._evidence = self._no_evidence()
         self._hearing = hearing = object()
         threading.Thread(target=self._hear, args=(hearing,), name="files", daemon=True).start()
 
@@ -129,7 +143,17 @@ class FilesManager(WorkerManager[FilesProcess]):
         former = self._in_force
         if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
             return False
-        self._own = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
+        try:
+            own = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
+        except FilesDown:
+            self._worker.stop()  # it hangs; the next set-up starts it
+            raise
+        if own != self._own:  # a lost key was replaced
+            self._own = own
+            self._facts_at = float("-inf")
+        if former is None or former["role"] != role:
+            self._evidence = self._no_evidence()
+            self._settled_at = boot_time_s()
         self._in_force, self._configured_at = wanted, boot_time_s()
         ready = bool(self._peer_facts)
         return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
@@ -148,16 +172,31 @@ class FilesManager(WorkerManager[FilesProcess]):
         return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.heartbeat.snapshot()["paths"])]
 
     def _exchange_facts(self) -> None:
-        every_s = FACTS_INTERVAL_S if self._peer_facts else FACTS_SOON_S
+        failing = any(result["error"] for result in self._seen.shown.get("results", {}).values())  # a new host key?
+        every_s = FACTS_INTERVAL_S if self._peer_facts and not failing else FACTS_SOON_S
         if boot_time_s() - self._facts_at < every_s:
             return
         self._facts_at = boot_time_s()
         try:
-            answer = self._rpc.ask("files_facts", timeout_s=3.0, facts=self._facts())
+            answer = self._ask_peer("files_facts", facts=self._facts())
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not sent its keys: %s", error.message)
             return
         self._peer_facts = peer_replies.facts(answer.get("facts"))
+
+    def _ask_peer(self, verb: str, **arguments: Any) -> dict[str, Any]:
+        """Ask the other gateway. It understands no request about files if it declares no directories."""
+        try:
+            answer = self._rpc.ask(verb, timeout_s=3.0, **arguments)
+        except RequestRefused as error:
+            self._seen.peer_has_none = error.message == NOT_UNDERSTOOD
+            if self._seen.peer_has_none:
+                now = boot_time_s()
+                for evidence in self._evidence.values():
+                    evidence.record_comparison(Comparison(now, declared=False), now)
+            raise
+        self._seen.peer_has_none = False
+        return answer
 
     def _facts(self) -> dict[str, str]:
         if not self._own:
@@ -169,6 +208,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         facts = peer_replies.facts(arguments.get("facts"))
         own = self._facts()
+        self._seen.peer_has_none = False
         if facts != self._peer_facts:
             self._peer_facts = facts
             self._soon(SET_UP)
@@ -191,7 +231,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                     self._changes.append(message)
                     self._soon(CHANGES)
                     self._soon(COMPARE)
-                else:
+                else:  # a pass has ended, or somebody else has changed a file on the passive gateway
                     self._passed.set()
                     self._soon(COMPARE)
 
@@ -221,6 +261,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         if self._cluster.role() == "passive" and self._peer_facts:
             missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
             self._seen.reported(trees.keys() & self._names(), boot_time_s())
+            for name in trees.keys() & self._evidence.keys():
+                self._evidence[name].record_change(boot_time_s())
             self._pull(trees)
             if missed:
                 self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
@@ -253,66 +295,126 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._soon(COMPARE)
         return "under way" if busy else f"{len(trees)} compared"
 
+    def _compare_interval_s(self) -> float:
+        now = boot_time_s()
+        if self._cluster.role() != "passive" or all(evidence.is_settled for evidence in self._evidence.values()):
+            self._settled_at = now
+            return COMPARE_INTERVAL_S
+        return DOUBT_INTERVAL_S if now - self._settled_at < UNPROVEN_TIMEOUT_S else LASTING_DOUBT_INTERVAL_S
+
     def compare(self) -> str:
         """See whether both gateways have the same files; on the passive one, pull what differs."""
         if not self._worker.alive() or not self._in_force:
             return "nothing to compare"
-        found = self._look()
+        began_at, evidence = boot_time_s(), self._evidence
+        report = self._look()
         if self._cluster.role() != "passive" or not self._peer_facts:
             return "the other gateway compares"
         try:
             there = self._ask_state()
         except (PeerUnavailable, RequestRefused) as error:
+            for name in evidence:
+                evidence[name].record_doubt(began_at)
             return f"not now: {error.message}"
-        here = {name: tree["digest"] for name, tree in found["trees"].items()}
-        equal = {name: bool(digest) and here.get(name) == digest for name, digest in there.items()}
+        equal = {name: self._seen.matches(name) for name in there}
+        self._worker.ask("look", 5.0, there=there)  # it learns which files are replicas, or scans for a difference
         self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
+        for name in report["trees"] if there else ():
+            evidence[name].record_comparison(self._comparison(name, report, began_at), began_at)
         self.update_alarms()
-        differing = [name for name, same in equal.items() if not same and there[name] and name in here]
-        if found.get("busy") or not differing:
+        for name in report["trees"]:
+            if there.get(name):
+                self._pull_if_due(name, report, evidence[name])
+        differing = [name for name, same in equal.items() if not same and there[name] and name in report["trees"]]
+        if report.get("busy") or not differing:
             return f"{sum(equal.values())} of {len(self._names())} identical"
-        for name in differing:
-            last = found["results"].get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
-            if not last["asks"] and self._seen.may_pull(name, boot_time_s()):
-                # A pass by size and time did not remove the difference, so contents are compared.
-                looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
-                self._pull({name: None}, repair=looked)
         return f"different: {', '.join(differing)}"
+
+    def _comparison(self, name: str, report: dict[str, Any], began_at: float) -> Comparison:
+        if name not in self._seen.there:
+            return Comparison(began_at, declared=False)
+        details = self._seen.details.get(name, peer_replies.Details())
+        result = report.get("results", {}).get(name, {})
+        fault = ""
+        if not report["trees"][name]["digest"]:
+            fault = Sentence("Directory %(name)s is missing on the passive gateway.", name=name)
+        elif not self._seen.there[name]:
+            fault = Sentence("Directory %(name)s is missing on the active gateway.", name=name)
+        elif result.get("error"):
+            fault = Sentence("Directory %(name)s cannot be copied: %(error)s", name=name, error=result["error"])
+        elif result.get("asks"):
+            fault = Sentence("Deletions in directory %(name)s await approval.", name=name)
+        return Comparison(
+            at=min(began_at - details.age_s, report.get("checked_at", {}).get(name, began_at)),
+            equal=self._seen.matches(name),
+            fault=fault,
+            unreadable=details.unreadable,
+            pulled_at=report.get("pulled_at", {}).get(name),
+            complete=name in report.get("complete", ()),
+        )
+
+    def _pull_if_due(self, name: str, report: dict[str, Any], evidence: Evidence) -> None:
+        """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
+        now, equal = boot_time_s(), self._seen.is_alike(name)
+        last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
+        if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
+            return
+        if not equal and self._seen.may_pull(name, now):
+            # A pass by size and time did not remove the difference, so contents are compared.
+            looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
+            self._pull({name: None}, repair=looked and report["trees"][name]["digest"] != self._seen.there[name])
+        elif evidence.claim_full_pass(now):
+            self._pull({name: None})
+        elif evidence.needs_probe(now):
+            self._pull({name: None if report["trees"][name]["unwritable"] else []})  # a full pass restores modes
 
     def _ask_state(self) -> dict[str, str]:
         """Return the other gateway's digests.
 
         :raises RequestRefused: it is not active.
         """
-        found, results = self._seen.shown.get("trees", {}), self._seen.shown.get("results", {})
-        answer = self._rpc.ask(
-            "files_state",
-            timeout_s=3.0,
-            trees={name: tree["digest"] for name, tree in found.items()},
-            questions={name: result["asks"] for name, result in results.items() if result["asks"]},
-        )
+        results = self._seen.shown.get("results", {})
+        questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
+        answer = self._ask_peer("files_state", questions=questions, **_state(self._seen.shown))
         if answer.get("role") != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
         there = peer_replies.trees(answer.get("trees"))
+        self._seen.details = peer_replies.details(answer.get("details"))
         self._seen.there = there
         return there
 
     def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         theirs = peer_replies.trees(arguments.get("trees"))
+        details = peer_replies.details(arguments.get("details"))
         questions = peer_replies.questions(arguments.get("questions"))
-        found = self._look(theirs)
-        here = {name: tree["digest"] for name, tree in found["trees"].items()}
+        report = self._look(theirs)
         if self._cluster.role() == "active":
-            self._seen.there, self._seen.questions = theirs, questions
-            equal = {name: bool(digest) and here.get(name) == digest for name, digest in theirs.items()}
+            self._seen.there = theirs
+            self._seen.details = details
+            self._seen.questions = questions
+            equal = {name: self._seen.matches(name) for name in theirs}
             self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
-        return {"role": self._cluster.role(), "trees": here}
+        return {"role": self._cluster.role(), **_state(report)}
 
     def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
         found = self._worker.ask("look", 5.0, there=there)
         self._seen.shown = found
         self._record(found)
         return found
+
+    # -- proofs -----------------------------------------------------------------------------------------------
+
+    def proofs(self) -> list[Proof]:
+        heads = self._cluster.heads()
+        if self._cluster.role() != "passive" or heads is None or not self._cluster.has_peer(heads):
+            return []
+        is_set_up = (self._in_force or {}).get("role") == "passive" and self._worker.alive()
+        evidence = self._evidence if is_set_up else self._no_evidence()
+        problem = self._problem.message if self._problem else ""
+        return [evidence[name].proof(boot_time_s(), problem) for name in self._names()]
+
+    def _no_evidence(self) -> dict[str, Evidence]:
+        return {name: Evidence(name) for name in self._names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
@@ -384,8 +486,31 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
                 LOGIN_REMEDY,
             )
+        proofs = {proof.key: proof for proof in self.proofs()}
         for tree in self._files.trees:
-            yield from self._tree_alarms(tree)
+            alarms = list(self._tree_alarms(tree))
+            yield from alarms
+            yield from self._proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
+
+    def _proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
+        """Yield an alarm for a proof that keeps failing, unless something else tells why."""
+        now = boot_time_s()
+        progress = self._seen.shown.get("progress")
+        if (
+            proof is None
+            or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
+            or is_explained
+            or (progress and now - progress["began_at"] > LONG_PASS_S)
+            or (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") != "active"
+        ):
+            self._proven_at[name] = now
+        elif now - self._proven_at.setdefault(name, now) > UNPROVEN_TIMEOUT_S:
+            yield Alarm(
+                f"files_behind_{name}",
+                "warning",
+                Sentence("Directory %(name)s is not known to be up to date on the passive gateway.", name=name),
+                Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
+            )
 
     def _tree_alarms(self, tree: Tree) -> Iterator[Alarm]:
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
@@ -429,7 +554,10 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
                 state["remedy"] or Sentence("It is retried automatically."),
             )
-        if state["state"] == "absent":
+        summary = self._seen.shown.get("trees", {}).get(tree.name, {})
+        if summary.get("problem"):
+            yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
+        elif state["state"] == "absent":
             yield Alarm(
                 f"files_absent_{tree.name}",
                 "warning",
@@ -449,6 +577,29 @@ class FilesManager(WorkerManager[FilesProcess]):
                 ),
                 Sentence("Give the agent's user read access to them."),
             )
+        if self._cluster.role() == "passive" and summary.get("unwritable") and state["state"] != "failed":
+            yield Alarm(
+                f"files_unwritable_{tree.name}",
+                "warning",
+                Sentence(
+                    "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
+                    path=Path(tree.path, summary["unwritable"][0]),
+                ),
+                ACCESS_REMEDY,
+            )
+        if self._cluster.role() == "active" and (skipped := self._skipped(tree.name, summary)):
+            yield Alarm(
+                f"files_skipped_{tree.name}",
+                "warning",
+                Sentence(
+                    "%(path)s is a link or too large. It is not copied, and would be missing after a failover.",
+                    path=Path(tree.path, skipped[0]),
+                ),
+                Sentence(
+                    "Raise file_mb for a large file. For a link, declare its target as a directory and create the link "
+                    "on both gateways. Exclude the name if no copy is needed."
+                ),
+            )
         if state["state"] == "undeclared":
             yield Alarm(
                 f"files_undeclared_{tree.name}",
@@ -456,6 +607,12 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
                 Sentence("Give both gateways the same firmware and configuration."),
             )
+
+    def _skipped(self, name: str, summary: dict[str, Any]) -> list[str]:
+        """Return paths that lead to data here, and would not after a failover."""
+        details = self._seen.details.get(name)
+        links = [link for link in summary.get("links", ()) if details and link not in details.links]
+        return [*summary.get("unprotected", ()), *links]
 
     def _record(self, found: dict[str, Any]) -> None:
         """Record one event for each set of archived files."""
@@ -468,6 +625,24 @@ class FilesManager(WorkerManager[FilesProcess]):
                     name=name,
                 )
                 self._cluster.store.record("files_aside", "info", text, [result["aside"]])
+
+
+def _state(report: dict[str, Any]) -> dict[str, Any]:
+    """Return what the peer is told of the worker's report."""
+    trees, now = report.get("trees", {}), boot_time_s()
+    details = {
+        name: peer_replies.Details(
+            modes=summary.get("modes", ""),
+            age_s=int(max(0.0, now - report.get("checked_at", {}).get(name, now))),
+            unreadable=bool(summary["unreadable_count"]),
+            links=summary.get("links", ()),
+        )
+        for name, summary in trees.items()
+    }
+    return {
+        "trees": {name: summary["digest"] for name, summary in trees.items()},
+        "details": {name: asdict(tree) for name, tree in details.items()},
+    }
 
 
 def has_keys(state_dir: str) -> bool:

@@ -1,4 +1,4 @@
-"""The names and content hashes of a tree's files, and one digest to compare with the peer.
+"""The names, content hashes and modes of a tree's files, and digests to compare with the peer.
 
 Links, special files and excluded names are not copied and do not count. Directories do not count either: one that
 contains a local-only file cannot be deleted. Only changed files are hashed again.
@@ -11,23 +11,34 @@ import hashlib
 import os
 import stat
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from .config import Tree, excluder
+from .config import MAX_LINKS, Tree, excluder, is_below, is_system_path
+from .dry_run import readable
+from .modes import copy_mode
 
 #: A file read this soon after a change may change again without new timestamps.
 _UNSURE_NS = 50_000_000
 _CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
+_EXAMPLES = 5
 
-#: Inode, size, mtime and ctime.
-Stamp = tuple[int, int, int, int]
+
+class Stamp(NamedTuple):
+    """Identifies one version of a file."""
+
+    inode: int
+    size: int
+    mtime_ns: int
+    ctime_ns: int
 
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
     content: bytes
+    mode: int
     size: int = 0
     stamp: Stamp | None = None
     sure: bool = False  # the next write changes the stamp
@@ -37,9 +48,14 @@ class _Entry:
 class Summary:
     """The reported state of a tree.
 
-    :param digest: hex; empty while the directory cannot be read.
+    :param digest: of names and contents, in hex; empty while the directory cannot be read. Every version has it.
     :param left_out: links, special files and files that are too large.
     :param unreadable: paths that this process may not read, a few of them.
+    :param modes: the digest of the modes.
+    :param unwritable: directories in which this process may not write, a few of them.
+    :param unprotected: files that are too large, and links to data outside of the trees, a few of them.
+    :param links: links to directories that are replicated.
+    :param problem: why the directory is not read, if it exists; ``remedy``: what to do.
     """
 
     digest: str = ""
@@ -48,6 +64,12 @@ class Summary:
     left_out: int = 0
     unreadable: tuple[str, ...] = ()
     unreadable_count: int = 0
+    modes: str = ""
+    unwritable: tuple[str, ...] = ()
+    unprotected: tuple[str, ...] = ()
+    links: tuple[str, ...] = ()
+    problem: str = ""
+    remedy: str = ""
 
 
 class Manifest:
@@ -58,22 +80,33 @@ class Manifest:
         self._max_size = tree.file_mb * 1024 * 1024
         self._excluded = excluder(tree.exclude)
         self._entries: dict[bytes, _Entry] = {}
-        #: Links, special files and files that are too large.
-        self.left_out: set[bytes] = set()
+        #: Links, special files and files that are too large, each with its real path.
+        self.left_out: dict[bytes, str] = {}
         self._unreadable: set[bytes] = set()
+        self._unwritable: set[bytes] = set()
         self.directories: set[bytes] = set()
 
     def is_excluded(self, name: bytes) -> bool:
         """Return whether a file or directory of this name is never sent."""
         return self._excluded.fullmatch(name) is not None
 
+    def clear(self) -> None:
+        """Forget everything."""
+        self._entries = {}
+        self.left_out = {}
+        self._unreadable = set()
+        self._unwritable = set()
+        self.directories = {b""}
+
     def read(self) -> None:
         """Scan the whole tree."""
-        former, self._entries = self._entries, {}
-        self.left_out, self._unreadable, self.directories = set(), set(), {b""}
+        former = self._entries
+        self.clear()
         waiting = [b""]
         while waiting:  # iterative, so depth is unlimited
             above = waiting.pop()
+            if not os.access(self._full(above), os.W_OK | os.X_OK) and os.path.isdir(self._full(above)):
+                self._unwritable.add(above or b".")
             for name, status in self._list(above):
                 path = above + b"/" + name if above else name
                 if self._record(path, status, former.get(path)):
@@ -84,7 +117,7 @@ class Manifest:
         changed = set()
         for path in paths:
             before = self._entries.pop(path, None)
-            self.left_out.discard(path)
+            self.left_out.pop(path, None)
             self._unreadable.discard(path)
             with contextlib.suppress(OSError):  # deleted meanwhile
                 self._record(path, os.stat(self._full(path), follow_symlinks=False), None)
@@ -111,6 +144,15 @@ class Manifest:
         """Return the paths of all files and directories."""
         return list(self._entries)
 
+    def modes(self, paths: Iterable[bytes]) -> dict[bytes, int]:
+        """Return the mode that the copy of each known path should have."""
+        return {path: self._entries[path].mode for path in paths if path in self._entries}
+
+    def stamps(self) -> dict[bytes, Stamp]:
+        """Return the stamps of the files that could be read."""
+        entries = self._entries.items()
+        return {path: entry.stamp for path, entry in entries if entry.stamp and path not in self._unreadable}
+
     def size(self, path: bytes) -> int:
         """Return a file's size at the last scan, bytes."""
         return self._entries[path].size if path in self._entries else 0
@@ -119,21 +161,52 @@ class Manifest:
         """Return whether a known file's stamp has changed since the last scan."""
         entry = self._entries.get(path)
         try:
-            return bool(entry and entry.stamp and entry.stamp != _stamp(os.lstat(self._full(path))))
+            return bool(entry and entry.stamp and entry.stamp != stamp_of(os.lstat(self._full(path))))
         except OSError:  # inotify reports deletions
             return False
 
-    def summary(self) -> Summary:
-        """Summarise the last scan."""
-        whole = hashlib.sha256()
+    def summary(self, replicated: Sequence[str] = ()) -> Summary:
+        """Summarise the last scan. ``replicated`` has the real paths of all trees."""
+        contents = hashlib.sha256()
+        modes = bytearray()  # in the order of the names
+        counted = {b""}
         files = size = 0
         for path, entry in sorted(self._entries.items()):
             if entry.content != _DIRECTORY:
-                whole.update(len(path).to_bytes(4, "big") + path + entry.content)
+                contents.update(len(path).to_bytes(4, "big") + path + entry.content)
+                modes.append(entry.mode & 0xFF)
                 files += 1
                 size += entry.size
-        unreadable = tuple(path[:200].decode(errors="backslashreplace") for path in sorted(self._unreadable)[:5])
-        return Summary(whole.hexdigest(), files, size, len(self.left_out), unreadable, len(self._unreadable))
+                while (path := path.rpartition(b"/")[0]) not in counted:  # a directory counts with its first file
+                    counted.add(path)
+                    modes.extend(mode & 0xFF for mode in self.modes([path]).values())
+        unprotected, links = self._classify_left_out(replicated)
+        return Summary(
+            digest=contents.hexdigest(),
+            files=files,
+            size=size,
+            left_out=len(self.left_out),
+            unreadable=_examples(self._unreadable),
+            unreadable_count=len(self._unreadable),
+            modes=hashlib.sha256(modes).hexdigest(),
+            unwritable=_examples(self._unwritable),
+            unprotected=_examples(unprotected),
+            links=_examples(links, MAX_LINKS),
+        )
+
+    def _classify_left_out(self, replicated: Sequence[str]) -> tuple[list[bytes], list[bytes]]:
+        """Return the paths whose data no copy has, and the links to directories that are copied."""
+        unprotected, links = [], []
+        for path, target in self.left_out.items():
+            if not os.path.islink(self._full(path)):
+                if os.path.isfile(target):
+                    unprotected.append(path)
+            elif any(is_below(target, directory) for directory in replicated):
+                if os.path.isdir(target):
+                    links.append(path)
+            elif not is_system_path(target) and (os.path.isdir(target) or os.path.isfile(target)):
+                unprotected.append(path)
+        return unprotected, links
 
     def _full(self, path: bytes) -> bytes:
         return self._root + b"/" + path if path else self._root
@@ -155,13 +228,13 @@ class Manifest:
     def _record(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
         """Record a path; return whether it is a directory."""
         if stat.S_ISDIR(status.st_mode):
-            self._entries[path] = _Entry(_DIRECTORY)
+            self._entries[path] = _Entry(_DIRECTORY, copy_mode(status.st_mode))
             self.directories.add(path)
             return True
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
-            self.left_out.add(path)
+            self.left_out[path] = os.fsdecode(os.path.realpath(self._full(path)))
             return False
-        stamp = _stamp(status)
+        stamp = stamp_of(status)
         if former is not None and former.sure and former.stamp == stamp:
             self._entries[path] = former
             return False
@@ -173,7 +246,7 @@ class Manifest:
             self._unreadable.add(path)
             content = b"?"
         sure = time.time_ns() - status.st_ctime_ns > _UNSURE_NS
-        self._entries[path] = _Entry(content, status.st_size, stamp, sure)
+        self._entries[path] = _Entry(content, copy_mode(status.st_mode), status.st_size, stamp, sure)
         return False
 
     def _digest(self, path: bytes) -> bytes:
@@ -187,5 +260,9 @@ class Manifest:
         return b"f" + found.digest()
 
 
-def _stamp(status: os.stat_result) -> Stamp:
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+def stamp_of(status: os.stat_result) -> Stamp:
+    return Stamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+
+
+def _examples(paths: Iterable[bytes], count: int = _EXAMPLES) -> tuple[str, ...]:
+    return tuple(map(readable, sorted(paths)[:count]))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Annotated, Any, TypedDict
 
 from .. import values
 from ..errors import RequestRefused
 from ..sentence import Sentence
 from ..values import between, matches, max_length
-from .config import MAX_PATHS, MAX_TREES, is_inside
+from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_inside
 from .ssh import public_key
 
 #: The changed paths by tree; None: the whole tree.
@@ -35,6 +36,30 @@ class _Changes(TypedDict):
     incarnation: Annotated[str, max_length(64)]
     revision: int
     trees: Annotated[dict[_Name, Annotated[Any, _paths]], max_length(MAX_TREES)]
+
+
+@dataclass(frozen=True)
+class Details:
+    """What a gateway reports of a tree beside its digest. Versions up to 0.2.0 report none.
+
+    :param modes: the digest of the modes.
+    :param age_s: since the tree was last checked for changes.
+    :param unreadable: it has files that cannot be read.
+    :param links: its links to replicated directories.
+    """
+
+    modes: Annotated[str, matches("([0-9a-f]{64})?")] = ""
+    age_s: Annotated[int, between(0, 2**31 - 1)] = 0
+    unreadable: bool = False
+    links: Annotated[tuple[Annotated[str, max_length(800)], ...], max_length(MAX_LINKS)] = ()
+
+
+_DETAILS = Annotated[dict[_Name, Details], max_length(MAX_TREES)]
+
+
+def details(report: Any) -> dict[str, Details]:
+    """Return the details of each of its trees, by name."""
+    return dict(_read(_DETAILS, report or {}))
 
 
 def facts(report: Any) -> dict[str, str]:

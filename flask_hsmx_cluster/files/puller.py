@@ -8,13 +8,12 @@ import os
 import re
 import shutil
 import signal
-import stat
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +21,10 @@ from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined, printable_only
 from . import dry_run
-from .config import STAGING, TEMPORARY, Tree
+from .archive import Archive, private_directory
+from .config import HOLDING, STAGING, TEMPORARY, Tree
+from .manifest import Stamp
+from .modes import apply_mode
 from .rsync import Source, pull
 from .state_files import StateFiles
 from .status import ACCESS_REMEDY
@@ -37,8 +39,12 @@ _LONGEST_LINE = 16384
 MAX_PATHS = 2000
 #: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
 PASSES_AT_ONCE = 4
-#: rsync's errors for a file truncated during the transfer. They are harmless: the truncation triggers another pass.
-_TRUNCATED = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
+#: rsync's harmless errors. A file truncated during the transfer triggers another pass. The modes of holding
+#: directories do not matter.
+_HARMLESS = re.compile(
+    rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files|failed to set permissions on .*"
+    + re.escape(HOLDING.encode())
+)
 
 
 class SourceUnreachable(ClusterError):
@@ -59,7 +65,7 @@ class PullResult:
     :param error: and ``remedy``: empty on success.
     :param partly: rsync's message about a partial transfer.
     :param asks: deletions awaiting approval; ``of``: number of local files; ``examples``: a few of the deletions.
-    :param aside: the backup directory of replaced and deleted files, or "".
+    :param aside: where replaced and deleted files were archived, or "".
     """
 
     at: float = 0.0
@@ -93,6 +99,7 @@ class PullProgress:
     """The progress of a pass. Totals are only known for a full pass."""
 
     tree: str
+    whole: bool = False
     files: int = 0
     size: int = 0
     of_files: int = 0
@@ -117,10 +124,12 @@ class Puller:
         self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
-        self._copied: set[str] = set()  # fresh trees that only lack approval of their deletions
+        self._complete: set[str] = set()  # the last full pass left nothing out, and no pass has failed since
+        self._pulled_at: dict[str, float] = {}  # start of the last pass that succeeded
+        self._archives: dict[str, Archive] = {}
         self._allowed: dict[str, int] = {}
         self._deleted: dict[str, list[tuple[float, int]]] = {}  # time and count of recent deletions
-        self._new: dict[str, dict[str, float]] = {}  # recently created files, with their times
+        self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
         self._running: dict[str, PullProgress] = {}
@@ -130,12 +139,17 @@ class Puller:
         """Set the trees and the role. Running passes are aborted unless this gateway is passive."""
         with self._lock:
             if passive and not self._passive:
-                self._fresh, self._copied = {tree.name for tree in trees}, set()
+                self._fresh = {tree.name for tree in trees}
+                self._complete.clear()
+                self._pulled_at.clear()
+                self._archives.clear()
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
                     result.asks, result.error, result.remedy = 0, "", ""  # outdated by the role change
             self._trees, self._passive = {tree.name: tree for tree in trees}, passive
+            for tree in trees:
+                self._archives.setdefault(tree.name, Archive(tree.name, self._state))
             if not passive:
                 self.stop()
 
@@ -151,7 +165,7 @@ class Puller:
     def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
         """Queue passes.
 
-        :param trees: the changed paths by tree name; None requests a full pass.
+        :param trees: the changed paths by tree name; None requests a full pass. An empty list only tries the way.
         :param repair: compare checksums, because the trees differ although sizes and times match.
         """
         with self._lock:
@@ -171,6 +185,12 @@ class Puller:
         with self._lock:
             self._allowed[name] = deletions
 
+    def confirm(self, name: str, stamps: Mapping[bytes, Stamp]) -> None:
+        """Record that the active gateway has these files too, so that they need no archiving."""
+        with self._lock:
+            if self._passive and name in self._archives:
+                self._archives[name].confirm(stamps)
+
     @property
     def busy(self) -> bool:
         """Whether a pass is running or queued."""
@@ -184,6 +204,7 @@ class Puller:
             began, result = boot_time_s(), PullResult(whole=paths is None)
             try:
                 self._pass(tree, paths, repair, result)
+                self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
             except Stopped:
                 result.whole = False  # incomplete, but not an error
             except ClusterError as error:
@@ -191,6 +212,10 @@ class Puller:
             except Exception as error:  # the next one may succeed
                 log.exception("A pass of %s failed", name)
                 result.error = cause_of(error)[:300]
+            if result.error or result.partly or result.asks:
+                self._complete.discard(name)
+            elif result.whole:
+                self._complete.add(name)
             result.remember(self.results.get(name))
             result.at, result.seconds = boot_time_s(), boot_time_s() - began
             with self._lock:
@@ -209,22 +234,29 @@ class Puller:
                 paths = None
             if repair := paths is None and name in self._repair:
                 self._repair.discard(name)
-            self._running[name] = PullProgress(name)
+            self._running[name] = PullProgress(name, whole=paths is None)
             return self._trees[name], paths, repair
 
     def as_dict(self) -> dict[str, Any]:
         with self._lock:
             progress = next(iter(self._running.values()), None)  # the oldest
+            in_full_pass = {name for name, whole in self._wanted if whole} | {
+                name for name, run in self._running.items() if run.whole
+            }
         return {
             "results": {name: asdict(result) for name, result in list(self.results.items())},
             "progress": asdict(progress) if progress else None,
             "busy": self.busy,
+            "in_full_pass": list(in_full_pass),
+            "pulled_at": dict(self._pulled_at),
+            "complete": list(self._complete),
         }
 
     # -- one pass ---------------------------------------------------------------------------------------------
 
     def _pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
         failures = []
+        tree = self._state.locate(tree)
         for source in self._sources:
             try:
                 self._prepare(tree)
@@ -249,38 +281,19 @@ class Puller:
                 Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
                 joined([Sentence("Create the directory."), ACCESS_REMEDY]),
             )
-        temporary = root / TEMPORARY
-        try:
-            if temporary.is_symlink() or (temporary.exists() and temporary.stat().st_uid != os.geteuid()):
-                raise ClusterError(
-                    Sentence("%(temporary)s is not owned by the agent's user.", temporary=temporary),
-                    Sentence("Remove it."),
-                )  # could point anywhere
-            temporary.mkdir(mode=0o700, exist_ok=True)
-            for former in temporary.iterdir():  # left by an interrupted pass
+        with _writing(tree):
+            for former in private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
                 former.unlink()
-        except OSError as error:
-            raise ClusterError(
-                Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)), ACCESS_REMEDY
-            ) from None
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
         files = str(self._state.rules(tree)), str(self._state.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
-        lines, named = self._dry_run(dry, tree, source, result)
+        changes = self._dry_run(dry, tree, source, result)
+        mode_problem = self._apply_modes(tree, changes)  # first, so that no new content lands in an open file
         since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
-        new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
-        plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
-        if not dry_run.has_space(plan.size, _free(tree.path)):
-            raise ClusterError(
-                Sentence(
-                    "There is not enough disk space for %(size)s bytes of %(name)s.",
-                    size=f"{plan.size:,}",
-                    name=tree.name,
-                ),
-                Sentence("Free some disk space."),
-            )
+        plan = dry_run.planned(changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since})
+        _require_space(tree, plan.size)
         with self._lock:
             asks = dry_run.needs_approval(
                 plan.deleted_files,
@@ -293,47 +306,25 @@ class Puller:
             progress.of_files, progress.of_size = plan.files, plan.size
         if asks:
             result.asks, result.of, result.examples = plan.deleted_files, here, plan.examples
-        fresh = tree.name in self._fresh
-        if not fresh:
+        archive = self._archives[tree.name]
+        if tree.name not in self._fresh:
             self._note_new(tree, plan.coming)
-        keeps = fresh and not (asks and tree.name in self._copied)  # local files are backed up only once
-        backup = self._state.new_backup(tree.name) if keeps else None
-        if (
-            backup is not None
-            and not _same_disk(tree.path, backup.parent)
-            and not dry_run.has_space(plan.replaced, _free(str(backup.parent)))
-        ):
-            raise ClusterError(
-                Sentence(
-                    "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
-                    "that only this gateway has. Nothing is overwritten until they are archived.",
-                    replaced=f"{plan.replaced:,}",
-                    name=tree.name,
-                ),
-                Sentence(
-                    "Free some space on the disk of %(parent)s. You can move its contents elsewhere.",
-                    parent=backup.parent,
-                ),
-            )
-        if plan.files or plan.deletions:
-            argv = pull(
-                self._rsync,
-                source,
-                tree,
-                *files,
-                delete_most=0 if asks else plan.deletions,
-                backup_dir=str(backup or ""),
-                checksum=repair,
-            )
-            self._transfer(argv, tree, result)
-        if backup is not None and backup.exists():
-            result.aside = str(backup)
-            self._state.prune_backups(tree.name)
+        elif not asks:
+            archive.begin_set()
+        displaced = [item.path for item in changes if item.is_received or (item.is_deleted and not asks)]
+        archive.forget_changed(tree.path, displaced)
+        self._require_archive_space(tree, archive.own_size(tree.path, displaced))
+        with self._archiving(tree, result) as (holding, received):
+            if any(item.update != "." for item in changes):
+                limit = 0 if asks else plan.deletions
+                argv = pull(self._rsync, source, tree, *files, delete_most=limit, backup_dir=holding, checksum=repair)
+                self._transfer(argv, tree, result, received)
+        # A default ACL may have masked the modes of new entries.
+        mode_problem = self._apply_modes(tree, changes) if mode_problem or received else ""
+        result.partly = result.partly or mode_problem
         _remove_staging(tree)
         with self._lock:
-            if asks and not result.partly:
-                self._copied.add(tree.name)
-            elif not asks:
+            if not asks:
                 self._fresh.discard(tree.name)
                 if self._allowed.pop(tree.name, None) is None:
                     counted = min(result.deleted, plan.deleted_files)
@@ -341,11 +332,60 @@ class Puller:
                 else:  # approved deletions do not count
                     self._deleted.pop(tree.name, None)
 
-    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> tuple[list[str], set[str]]:
-        """Run a dry run while still pulling named files. Return its output and the files pulled meanwhile."""
-        if tree.name in self._fresh:  # replaced files must be backed up first
-            return list(self._lines(dry)), set()
-        key, named = (tree.name, False), set[str]()
+    def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.Item]) -> str:
+        """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
+        archive, problem = self._archives[tree.name], ""
+        for item in (item for item in changes if not item.is_deleted):
+            if not self._passive:
+                raise Stopped("ended")
+            is_replica = archive.is_replica(tree.path, item.path)
+            try:
+                if apply_mode(tree.path, item.path, item.mode) and is_replica:
+                    archive.record_replica(tree.path, item.path)
+            except (FileNotFoundError, NotADirectoryError):
+                continue  # the transfer creates it
+            except OSError as error:
+                path = dry_run.readable(item.path)
+                why = cause_of(error)
+                problem = problem or Sentence("The mode of %(path)s cannot be set: %(why)s.", path=path, why=why)
+        return problem
+
+    def _require_archive_space(self, tree: Tree, size: int) -> None:
+        directory = self._state.directory
+        if size and not _same_disk(tree.path, directory) and not dry_run.has_space(size, _free(str(directory))):
+            raise ClusterError(
+                Sentence(
+                    "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
+                    "that only this gateway has. Nothing is overwritten until they are archived.",
+                    replaced=f"{size:,}",
+                    name=tree.name,
+                ),
+                Sentence(
+                    "Free some space on the disk of %(parent)s. You can move its contents elsewhere.",
+                    parent=directory / "aside" / tree.name,
+                ),
+            )
+
+    @contextlib.contextmanager
+    def _archiving(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
+        """Surround a transfer. Yields rsync's backup directory, and a list for the files that have arrived."""
+        archive = self._archives[tree.name]
+        received: list[bytes] = []
+        with _writing(tree):
+            holding = archive.new_holding(tree.path)
+            since_ns = os.stat(holding).st_ctime_ns
+        try:
+            yield holding, received
+        finally:
+            result.aside = archive.sort_out(tree.path) or result.aside
+        for path in received:
+            archive.record_replica(tree.path, path, since_ns)
+
+    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.Item]:
+        """Run a dry run while still pulling named files. Return the changes that are left."""
+        if tree.name in self._fresh:
+            return list(dry_run.items(self._lines(dry)))
+        key, named = (tree.name, False), set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
             lines = executor.submit(lambda: list(self._lines(dry)))
             lines.add_done_callback(lambda _: self._wake())
@@ -356,14 +396,17 @@ class Puller:
                         raise Stopped("ended")
                     paths = self._wanted.pop(key, None)
                 if paths:
+                    began = boot_time_s()
                     try:
                         self._pull_paths(tree, source, paths, result)
                     except SourceUnreachable:  # retry over the next link
                         self.want(self._sources, {tree.name: sorted(paths)})
                         raise
-                    named |= paths
+                    named.update(map(os.fsencode, paths))
+                    self._pulled_at[tree.name] = began
                     self._on_done(tree.name)
-        return lines.result(), named
+        changes = dry_run.items(lines.result())
+        return [replace(item, update=".") if item.is_received and item.path in named else item for item in changes]
 
     def _wake(self) -> None:
         with self._lock:
@@ -374,26 +417,37 @@ class Puller:
         self._deleted[name] = [entry for entry in self._deleted.get(name, []) if entry[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
-    def _note_new(self, tree: Tree, coming: Iterable[str]) -> None:
+    def _note_new(self, tree: Tree, coming: Iterable[bytes]) -> None:
         """Remember a few new names. Log rotation creates short-lived files, whose deletion needs no approval."""
-        new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(tree.path, path))}
+        root = os.fsencode(tree.path)
+        new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(root, path))}
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
         self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         files = str(self._state.rules(tree)), str(self._state.protected(tree))
-        argv = pull(self._rsync, source, tree, *files, paths=True)
-        self._note_new(tree, paths)
-        self._transfer(argv, tree, result, b"".join(os.fsencode(path) + b"\0" for path in sorted(paths)))
+        names = sorted(map(os.fsencode, paths))
+        if not names:
+            _require_space(tree, 0)
+        self._note_new(tree, names)
+        self._archives[tree.name].forget_changed(tree.path, names)
+        with self._archiving(tree, result) as (holding, received):
+            argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
+            self._transfer(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
-    def _transfer(self, argv: list[str], tree: Tree, result: PullResult, given: bytes = b"") -> None:
+    def _transfer(
+        self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], given: bytes = b""
+    ) -> None:
         try:
             with contextlib.closing(self._lines(argv, given, result)) as lines:
                 for line in lines:
                     if (how_far := dry_run.progress(line)) is not None:
                         self._arrived(tree, *how_far, result)
-                    elif line.startswith("del.") and not line.endswith("/"):
-                        result.deleted += 1
+                    for item in dry_run.items([line]):
+                        if item.is_received:
+                            received.append(item.path)
+                        elif item.is_deleted and not item.is_directory:
+                            result.deleted += 1
         except (SourceUnreachable, Stopped):
             raise  # keep partial files for resuming
         except ClusterError:
@@ -450,7 +504,7 @@ class Puller:
         if not self._passive:
             raise Stopped("ended")
         if code in (_PARTIAL, _VANISHED) and result is not None:
-            harmless = all(map(_TRUNCATED.search, complaints.splitlines()))
+            harmless = all(map(_HARMLESS.search, complaints.splitlines()))
             result.partly = message if code == _PARTIAL and not harmless else ""
         elif code in _LOCAL_ERRORS:
             raise ClusterError(
@@ -509,13 +563,26 @@ def _error_text(message: bytes) -> str:
     return printable_only("; ".join(lines))[:400]
 
 
-def _length(path: str) -> int:
-    """Return the size of a regular file; otherwise 0."""
+@contextlib.contextmanager
+def _writing(tree: Tree) -> Iterator[None]:
     try:
-        found = os.lstat(path)
-    except (OSError, ValueError):
-        return 0
-    return found.st_size if stat.S_ISREG(found.st_mode) else 0
+        yield
+    except OSError as error:
+        raise ClusterError(
+            Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)), ACCESS_REMEDY
+        ) from None
+
+
+def _require_space(tree: Tree, size: int) -> None:
+    if dry_run.has_space(size, _free(tree.path)):
+        return
+    if size:
+        text = Sentence(
+            "There is not enough disk space for %(size)s bytes of %(name)s.", size=f"{size:,}", name=tree.name
+        )
+    else:
+        text = Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name)
+    raise ClusterError(text, Sentence("Free some disk space."))
 
 
 def _same_disk(path: str, other: Path) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from .config import STAGING, TEMPORARY, Tree
+from .modes import RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
 USER = "hsmx-cluster"
@@ -35,8 +36,8 @@ _REFUSED = (
 MAX_SILENT_S = 10
 #: Connect timeout, after which the next link is tried.
 MAX_CONNECT_S = 3
-#: Operation, size and name of each received or deleted file.
-OUT_FORMAT = "%o %l %n"
+#: Changes, permissions, operation, size and name of each entry that is received, changed or deleted.
+OUT_FORMAT = "%i%B %o %l %n"
 
 
 @dataclass(frozen=True)
@@ -91,7 +92,7 @@ def serve_text(
         "hosts deny = *",
     ]
     for tree in trees:
-        lines += [f"[{tree.name}]", f"path = {tree.path}", f"exclude from = {served[tree.name]}"]
+        lines += [f"[{tree.name}]", f"path = {tree.resolved().path}", f"exclude from = {served[tree.name]}"]
         if secrets_file:
             lines += [f"auth users = {USER}", f"secrets file = {secrets_file}", "strict modes = yes"]
     return "\n".join(lines) + "\n"
@@ -113,7 +114,7 @@ def pull(
     """Return the command that updates the local copy of a tree.
 
     Files are renamed into place once all are complete and on disk. Owners, links and special files are not copied.
-    Modes are limited by the local defaults.
+    An existing file keeps its mode, because only its owner could change it. A dry run lists the modes that differ.
 
     :param rules: the exclude file; local files that match it are kept.
     :param protected: the filter file of paths that may be replaced but not deleted.
@@ -131,8 +132,8 @@ def pull(
         "--no-links",
         "--no-devices",
         "--no-specials",
-        "--no-perms",
-        "--chmod=ug+rw,Dug+x,o-w",
+        "--perms" if dry else "--no-perms",
+        f"--chmod={RSYNC_CHMOD}",
         f"--exclude-from={rules}",
         f"--max-size={tree.file_mb}m",
         f"--timeout={MAX_SILENT_S}",
@@ -154,7 +155,7 @@ def pull(
         argv += ["--backup", f"--backup-dir={backup_dir}"]
     if checksum:
         argv.append("--checksum")
-    return [*argv, *source.argv(tree.name), f"{tree.path}/"]
+    return [*argv, *source.argv(tree.name), f"{tree.resolved().path}/"]
 
 
 def daemon(rsync: str, configuration: str, address: str, port: int) -> list[str]:

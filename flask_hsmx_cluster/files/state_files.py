@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import re
 import secrets
 import shutil
 import subprocess
+import threading
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -17,7 +19,7 @@ from ..errors import ClusterError, cause_of
 from ..linux import file_io
 from ..logs import Trouble
 from ..sentence import Sentence
-from .config import Tree, path_rules, rsync_rules
+from .config import Tree, is_below, path_rules, rsync_rules, unusable_target
 from .rsync import USER, serve_text
 from .ssh import authorized_keys, known_hosts, public_key, serve_command
 
@@ -54,6 +56,27 @@ class StateFiles:
         self.password = self.directory / "password"
         self._secret = self.directory / "secret"
         self._unwritten: dict[str, Trouble] = {}  # by tree; the write is retried at every change
+        self._lock = threading.Lock()  # held while rsync's configuration is written
+        self._trees: Sequence[Tree] = ()
+        self._hosts: Sequence[str] = ()
+
+    def locate(self, tree: Tree) -> Tree:
+        """Return a tree at its real path.
+
+        :raises ClusterError: a link leads to a system directory, the state directory or another tree.
+        """
+        real = tree.resolved()
+        if real.path == tree.path:  # the configuration was checked
+            return real
+        home = os.path.realpath(self.home)
+        others = (os.path.realpath(other.path) for other in self._trees if other.name != tree.name)
+        if is_below(home, real.path) or any(is_below(real.path, taken) for taken in (home, *others)):
+            raise unusable_target(real)
+        return real
+
+    def real_paths(self) -> list[str]:
+        """Return where the trees are."""
+        return [os.path.realpath(tree.path) for tree in self._trees]
 
     def rules(self, tree: Tree) -> Path:
         """Return the exclude file for pulling a tree."""
@@ -95,7 +118,8 @@ class StateFiles:
         :raises ClusterError: generation failed.
         """
         self.directory.mkdir(mode=0o700, exist_ok=True)
-        if not self.key.exists():
+        if not (self.key.exists() and self.key.with_suffix(".pub").exists()):
+            self.key.unlink(missing_ok=True)
             self._make_key()
         if not self._secret.exists():
             _write(self._secret, secrets.token_hex(24))
@@ -119,16 +143,14 @@ class StateFiles:
 
     def write(self, trees: Sequence[Tree], peer: PeerKeys, ssh_port: int, over_ssh: bool, rsync: str) -> None:
         """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""
-        served = {tree.name: str(self.served(tree)) for tree in trees}
         for tree in trees:
             never = rsync_rules(tree.exclude)
             _write(self.rules(tree), never)
             if (former := self.served(tree)).exists() and not former.read_bytes().startswith(never.encode()):
                 former.unlink()  # the exclusions have changed
-        for listening in (False, True):
-            lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
-            secret = str(self.directory / "secrets") if listening else ""
-            _write(self.serve_configuration(listening), serve_text(trees, served, peer.addresses, lock, secret))
+        self._trees = trees
+        self._hosts = peer.addresses
+        self.write_serve_configurations()
         _write(self.directory / "secrets", f"{USER}:{self._secret.read_text()}\n")
         _write(self.password, f"{peer.secret}\n")
         _write(self.directory / "known_hosts", known_hosts(peer.host_key, peer.addresses, ssh_port))
@@ -138,6 +160,19 @@ class StateFiles:
             self.home / ".ssh" / "authorized_keys",
             authorized_keys(peer.key, peer.addresses, command) if over_ssh else "",
         )
+
+    def write_serve_configurations(self) -> None:
+        """Tell rsync where the trees are now. It reads that for each connection."""
+        with self._lock:
+            trees = []
+            for tree in self._trees:
+                with contextlib.suppress(ClusterError):  # it is not served, and its tracker reports why
+                    trees.append(self.locate(tree))
+            served = {tree.name: str(self.served(tree)) for tree in trees}
+            for listening in (False, True):
+                lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
+                secret = str(self.directory / "secrets") if listening else ""
+                _write(self.serve_configuration(listening), serve_text(trees, served, self._hosts, lock, secret))
 
     def forget(self) -> None:
         """Revoke access and delete the keys after leaving the cluster. Backups are kept."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..sentence import Sentence
+from .peer_replies import Details
 
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
@@ -24,11 +25,15 @@ class Seen:
 
     :param shown: the worker's last report.
     :param there: the peer's digests, by tree.
+    :param details: what else the peer reports, by tree.
+    :param peer_has_none: the peer declares no directories.
     :param questions: the number of deletions that await approval on the peer, by tree.
     """
 
     shown: dict[str, Any] = field(default_factory=dict)
     there: dict[str, str] = field(default_factory=dict)
+    details: dict[str, Details] = field(default_factory=dict)
+    peer_has_none: bool = False
     questions: dict[str, int] = field(default_factory=dict)
     lock: threading.Lock = field(default_factory=threading.Lock)
     _equal: dict[str, bool] = field(default_factory=dict)
@@ -49,6 +54,13 @@ class Seen:
             else:
                 self._unlike.setdefault(name, now)
         self._equal = dict(equal)
+
+    def matches(self, name: str) -> bool:
+        """Return whether the last reports of both gateways show the same names, contents and modes."""
+        here = self.shown["trees"].get(name)
+        if not here or not here["digest"] or here["digest"] != self.there.get(name):
+            return False
+        return name not in self.details or self.details[name].modes == here.get("modes")
 
     def changed(self, names: Iterable[str]) -> None:
         """Take note that something changed on one gateway: whether both are alike is not known until compared."""
@@ -99,6 +111,8 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
         state = "waiting"
     elif not here["digest"]:
         state = "absent"
+    elif seen.peer_has_none:
+        state = "undeclared"
     elif not seen.there:
         state = "waiting"
     elif name not in seen.there:

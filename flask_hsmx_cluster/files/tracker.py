@@ -6,15 +6,18 @@ Each tree has its own thread, so hashing a large upload does not delay a lease f
 from __future__ import annotations
 
 import os
+import stat
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
+from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from .config import Tree
 from .inotify import Changes, Inotify
-from .manifest import Manifest, Summary
+from .manifest import Manifest, Stamp, Summary
 from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
@@ -38,8 +41,13 @@ GATHER_S = 0.2
 POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
 IDLE_S = 1.0
-#: Interval of full scans, which catch missed changes.
-READ_INTERVAL_S = 300.0
+#: Full scans catch what inotify misses. Their shortest interval, s, and the share of a processor that they may use.
+SCAN_INTERVAL_S, SCAN_SHARE = 20.0, 0.0005
+#: The same while directories are unwatched, or the peer has another digest.
+DOUBT_SCAN_INTERVAL_S, DOUBT_SCAN_SHARE = 5.0, 0.01
+MAX_SCAN_INTERVAL_S = 300.0
+#: A scan takes at most this long for a file that has not changed, s.
+MAX_STAT_S = 0.00005
 
 
 class OpenFiles:
@@ -125,7 +133,14 @@ class Tracker:
         self._open = OpenFiles(self._manifest)
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
+        self._scan_cost_s = 0.0
+        self._location: tuple[str, int, int] | None = None  # real path, device and inode
+        self._refusal: ClusterError | None = None
         self._ended = False
+        #: The peer's digest at the last comparison, if any.
+        self.peer_digest = ""
+        #: When the summary was last known to be current, boot time in s.
+        self.checked_at = boot_time_s()
         #: Set on the active gateway, the only one where programs write.
         self.polls = False
         #: Set after the first scan.
@@ -158,49 +173,100 @@ class Tracker:
             if self._ended:
                 return False
             changes = self._watch.take()
-            appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # a missing root had no watch
-            whole = changes.whole or appeared or now - self._read_at > READ_INTERVAL_S
-            changed = self._update(changes, now)
-            if changed:
-                self.summary = self._summarised()
-            if there := set(filter(self._manifest.has, changed)):
+            whole = self._relocate() or changes.whole or now - self._read_at > self._scan_interval_s()
+            changed, new_modes = self._update(changes, now) if self._location else (set(), False)
+            there = set(filter(self._manifest.has, changed))
+            if there:
                 self._on_change(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
-            if (whole and self._read(now)) or changed - there:  # deletions need a full pass
+            if (whole and self._read(now)) or changed - there or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)
+            self.checked_at = now
             return changes != Changes()
 
-    def _update(self, changes: Changes, now: float) -> set[bytes]:
-        """Rescan individual files; return those that were changed or deleted."""
+    def stamps_if(self, digest: str) -> dict[bytes, Stamp]:
+        """Return the files' stamps if the tree has this digest. Never waits for a scan."""
+        if not self._lock.acquire(blocking=False):
+            return {}
+        try:
+            return self._manifest.stamps() if digest == self.summary.digest else {}
+        finally:
+            self._lock.release()
+
+    def _relocate(self) -> bool:
+        """Find the tree's root; return whether a link, a mount or a rename has put another directory there."""
+        location = refusal = None
+        try:
+            path = self._state.locate(self._tree).path
+            status = os.stat(path)
+            if stat.S_ISDIR(status.st_mode):
+                location = path, status.st_dev, status.st_ino
+        except ClusterError as error:
+            refusal = error
+        except OSError:
+            pass  # it is missing
+        if (location, bool(refusal)) == (self._location, bool(self._refusal)):
+            return False
+        self._location = location
+        self._refusal = refusal
+        with suppress(OSError):  # the next set-up tries again, and reports it
+            self._state.write_serve_configurations()
+        return True
+
+    def _scan_interval_s(self) -> float:
+        if self._watch.unwatched or self.peer_digest not in ("", self.summary.digest):
+            interval_s = max(DOUBT_SCAN_INTERVAL_S, self._scan_cost_s / DOUBT_SCAN_SHARE)
+        else:
+            interval_s = max(SCAN_INTERVAL_S, self._scan_cost_s / SCAN_SHARE)
+        return min(interval_s, MAX_SCAN_INTERVAL_S)
+
+    def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
+        """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
         manifest, written = self._manifest, self._open.written(changes, now)
         looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
-        looked |= self._open.unwritten(changes, now)
-        # A file rewritten with the same content may have been copied half-written.
-        changed = manifest.update(looked) | set(filter(manifest.has, written))
+        looked |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
+        suspects: set[bytes] = set()
         if self.polls and now - self._polled_at >= GATHER_S:
             self._polled_at = now
-            unreported = manifest.update(self._open.suspects(self._watch.opened(), now) - looked)
-            self._open.changed(unreported, now)
-            changed |= unreported
+            suspects = self._open.suspects(self._watch.opened(), now) - looked
+        modes = manifest.modes(looked | suspects)
+        left_out = dict(manifest.left_out) if looked else manifest.left_out
+        # A file rewritten with the same content may have been copied half-written.
+        changed = manifest.update(looked) | set(filter(manifest.has, written))
+        unreported = manifest.update(suspects)
+        self._open.changed(unreported, now)
+        changed |= unreported
+        new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
         if looked or changed:  # update rsync's filter rules before the peer is notified
             self._state.leave_out(self._tree, manifest.left_out)
-        return changed
+        if changed or new_modes or left_out != manifest.left_out:
+            self.summary = self._summarised()
+        return changed, new_modes
 
     def _read(self, now: float) -> bool:
         """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
         manifest = self._manifest
         before = self.summary, manifest.directories
+        began_s = time.thread_time()
         known: set[bytes] = set()
-        while True:  # until no new directory appears
+        self._watch.unwatched.clear()
+        while self._location:  # until no new directory appears
             known |= manifest.directories | {b""}
             for directory in known:
                 self._watch.add(directory)
             manifest.read()
             if manifest.directories <= known:
                 break
+        else:
+            manifest.clear()
         self._state.leave_out(self._tree, manifest.left_out)
-        self.summary, self._read_at = self._summarised(), now
+        self.summary = self._summarised()
+        self._read_at = now
+        # A scan that hashes new files says little about the next one.
+        self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before
 
     def _summarised(self) -> Summary:
-        return self._manifest.summary() if os.path.isdir(self._tree.path) else Summary()
+        if self._refusal:
+            return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
+        return self._manifest.summary(self._state.real_paths()) if self._location else Summary()

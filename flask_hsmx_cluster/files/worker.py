@@ -25,6 +25,7 @@ from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from ..worker import AgentSocket, sockets_to_agent
 from .config import STEPS_SOCKET, Files, reportable_paths
+from .manifest import Summary
 from .puller import PASSES_AT_ONCE, Puller
 from .rsync import Source, daemon
 from .ssh import remote_shell
@@ -80,6 +81,7 @@ class FilesWorker:
         self._revision = 0
         self._reported_at: dict[str, float] = {}  # by tree
         self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
+        self._confirmed: dict[str, Summary] = {}  # the last summary that matched the active gateway's
         self._compared = threading.Condition()
         self._files: Files | None = None
         self._trackers: dict[str, Tracker] = {}
@@ -132,6 +134,8 @@ class FilesWorker:
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
             offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
             serve_steps(self._state.home / STEPS_SOCKET, offered)
+        if role != self._role:
+            self._confirmed.clear()
         self._transport, self._role = way, role
         if declared != self._files:
             self._track(declared, self._state)
@@ -172,15 +176,26 @@ class FilesWorker:
             with self._compared:
                 self._peer_digests = there
                 self._compared.notify_all()
+            self._take_digests(there)
         known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
             "trees": {name: asdict(tracker.summary) for name, tracker in self._trackers.items() if known},
+            "checked_at": {name: tracker.checked_at for name, tracker in self._trackers.items()},
             "unwatched": sum(tracker.unwatched for tracker in self._trackers.values()),
             "now": boot_time_s(),
             **(self._puller.as_dict() if self._puller else {}),
         }
+
+    def _take_digests(self, digests: dict[str, str]) -> None:
+        for name, tracker in self._trackers.items():
+            tracker.peer_digest = digests.get(name, "")
+            summary = tracker.summary
+            is_new = self._role == "passive" and summary is not self._confirmed.get(name)
+            if is_new and self._puller and (stamps := tracker.stamps_if(tracker.peer_digest)):
+                self._puller.confirm(name, stamps)
+                self._confirmed[name] = summary
 
     def _pull(
         self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
@@ -251,6 +266,8 @@ class FilesWorker:
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
                 self._reported_at[tree], trees = boot_time_s(), {tree: reportable_paths(paths)}
                 self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+            elif self._puller is not None and not self._puller.busy:
+                self._send(event="changed_here", tree=tree)
 
     def _send(self, **message: Any) -> None:
         with suppress(OSError):  # the main loop notices a disconnected agent

@@ -229,13 +229,22 @@ def test_when_a_person_is_asked_before_files_are_deleted() -> None:
 
 
 def test_a_dry_run_and_progress_are_read() -> None:
-    lines = ["recv 100 a", "recv 4096 sub/", "recv 7 sub/b\\#012c", "del. 0 own", 'skipping "x"', "del. 0 d/"]
-    found = dry_run.planned(lines)
-    assert found == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=("a", "sub/b\\#012c"))
+    lines = [
+        ">f.st......rw-rw-r-- recv 100 a",
+        "cd+++++++++rwxrwxr-x recv 4096 sub/",
+        ">f+++++++++rwxrwx--- recv 7 sub/b\\#012c",
+        ".f...p.....rw-rw---- recv 9 closed",
+        "*deleting  --------- del. 0 own",
+        'skipping "x"',
+        "*deleting  --------- del. 0 d/",
+        ".d...p.....rwxrwxr-x recv 4096 ./",
+        ".f...p.....rw-rw-r-- recv 9 ../outside",
+    ]
+    items = list(dry_run.items(lines))
+    assert [item.mode for item in items] == [0o100664, 0o40775, 0o100770, 0o100660, 0, 0]
+    assert dry_run.planned(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
     assert dry_run.progress("        1001 100%  977.54kB/s    0:00:00 (xfr#2, to-chk=0/3)") == (2, 1001)
     assert dry_run.progress("recv 100 a") is None
-    lengths = {"a": 5, "own": 7}
-    assert dry_run.planned(lines, lambda name: lengths.get(name, 0)).replaced == 12
     assert dry_run.has_space(107, 10**9) and not dry_run.has_space(10**9, 10**9)
 
 

@@ -203,5 +203,7 @@ def test_a_further_name_of_a_file_and_a_link_are_noticed(tmp_path: Path) -> None
 
 
 def test_a_plan_tells_files_and_directories_apart() -> None:
-    found = dry_run.planned(["del. 0 d/", "del. 3 a", "recv 4 b", "recv 4096 e/"])
+    lines = [f"*deleting  --------- del. 0 {name}" for name in ("d/", "a")]
+    lines += [">f+++++++++rw-rw-r-- recv 4 b", "cd+++++++++rwxrwxr-x recv 4096 e/"]
+    found = dry_run.planned(dry_run.items(lines))
     assert (found.deletions, found.deleted_files, found.files) == (2, 1, 1)

@@ -1,0 +1,185 @@
+"""Keeps whatever a pass replaces or deletes, unless it is known to be a replica of the peer's file.
+
+rsync moves each displaced entry into a holding directory inside the tree, which needs neither space nor read access.
+Replicas are then discarded, and everything else moves to the archive in the state directory.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import secrets
+import shutil
+import stat
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from ..errors import ClusterError
+from ..sentence import Sentence
+from .config import HOLDING
+from .dry_run import has_space
+from .manifest import Stamp, stamp_of
+from .state_files import StateFiles
+
+log = logging.getLogger(__name__)
+#: Versions of one path in one set. A further one replaces the last.
+MAX_VERSIONS = 10
+
+
+class Archive:
+    """The archive of one tree, for one period as the passive gateway. Paths are relative to ``root``."""
+
+    def __init__(self, name: str, state: StateFiles) -> None:
+        self._name = name
+        self._state = state
+        self._replicas: dict[bytes, Stamp] = {}
+        self._set: Path | None = None
+
+    def begin_set(self) -> None:
+        """Put the next files into a new set."""
+        self._set = None
+
+    def confirm(self, stamps: Mapping[bytes, Stamp]) -> None:
+        """Record that the peer has all these files too."""
+        for path, stamp in stamps.items():
+            self._replicas.setdefault(path, stamp)  # a running pass may just have displaced the recorded version
+
+    def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
+        """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""
+        with suppress(OSError):
+            stamp = stamp_of(os.lstat(_full(root, path)))
+            if stamp.ctime_ns >= since_ns:
+                self._replicas[path] = stamp
+
+    def is_replica(self, root: str, path: bytes) -> bool:
+        """Return whether a file is still as the peer had it."""
+        try:
+            return self._replicas.get(path) == stamp_of(os.lstat(_full(root, path)))
+        except OSError:
+            return False
+
+    def forget_changed(self, root: str, paths: Iterable[bytes]) -> None:
+        """Check files before a transfer displaces them. Only their ctime shows a write that kept size and mtime."""
+        for path in paths:
+            if not self.is_replica(root, path):
+                self._replicas.pop(path, None)
+
+    def own_size(self, root: str, paths: Iterable[bytes]) -> int:
+        """Return the size of the files that are no replicas, bytes."""
+        size = 0
+        for path in paths:
+            if not self.is_replica(root, path):
+                with suppress(OSError):
+                    status = os.lstat(_full(root, path))
+                    size += status.st_size if stat.S_ISREG(status.st_mode) else 0
+        return size
+
+    def new_holding(self, root: str) -> str:
+        """Create a holding directory for one transfer. This also shows that the tree can be written.
+
+        :raises OSError: it cannot.
+        """
+        holding = private_directory(Path(root, HOLDING)) / secrets.token_hex(4)
+        holding.mkdir()
+        return str(holding)
+
+    def sort_out(self, root: str) -> str:
+        """Empty the holding directories; return where files were kept, or "" if none were."""
+        try:
+            descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        except OSError:
+            return ""
+        try:
+            if os.fstat(descriptor).st_uid != os.geteuid():
+                return ""
+            pinned = b"/proc/self/fd/%d" % descriptor  # the web app could replace the name with a link
+            kept = [self._sort_out_entry(root, *entry) for entry in _drain(pinned)]
+        finally:
+            os.close(descriptor)
+        with suppress(OSError):
+            Path(root, HOLDING).rmdir()
+        return next(filter(None, kept), "")
+
+    def _sort_out_entry(self, root: str, held: bytes, path: bytes) -> str:
+        status = os.lstat(held)
+        replica = self._replicas.pop(path, None)
+        # The move has changed the ctime, so forget_changed() has checked that.
+        if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
+            os.unlink(held)
+            return ""
+        try:
+            if self._set is None:
+                self._set = self._state.new_backup(self._name)
+                self._set.mkdir()
+                self._state.prune_backups(self._name)
+            _move(held, _free_name(_full(str(self._set), path)), status)
+        except OSError as error:  # unreadable, or no room: it stays where it is
+            log.debug("%r cannot be moved to the archive: %s", path, error)
+            return str(Path(root, HOLDING))
+        return str(self._set)
+
+
+def private_directory(path: Path) -> Path:
+    """Create a directory for the agent's user alone.
+
+    :raises ClusterError: somebody else has made it, so it could lead anywhere.
+    """
+    if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
+        raise ClusterError(
+            Sentence("%(temporary)s is not owned by the agent's user.", temporary=path), Sentence("Remove it.")
+        )
+    path.mkdir(mode=0o700, exist_ok=True)
+    if path.stat().st_mode & 0o700 != 0o700:  # after a recursive chmod
+        path.chmod(0o700)
+    return path
+
+
+def _drain(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each held entry with its former path in the tree. Then remove the directories that are empty."""
+    directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
+    for directory, above in directories:  # it grows meanwhile, so depth is unlimited
+        entries = []
+        with suppress(OSError):
+            entries = list(os.scandir(directory))
+        for entry in entries:
+            path = os.path.join(above, entry.name)
+            if entry.is_dir(follow_symlinks=False):
+                directories.append((entry.path, path))
+            else:
+                yield entry.path, path
+    for directory, _above in reversed(directories):
+        with suppress(OSError):
+            os.rmdir(directory)
+
+
+def _free_name(path: bytes) -> bytes:
+    """Return the name for a further version of a file, numbered as GNU backups are."""
+    names = [path, *(b"%b.~%d~" % (path, number) for number in range(2, MAX_VERSIONS + 1))]
+    return next((name for name in names if not os.path.lexists(name)), names[-1])
+
+
+def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
+    Path(os.fsdecode(target)).parent.mkdir(parents=True, exist_ok=True)
+    try:
+        os.rename(source, target)
+        return
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+    if stat.S_ISLNK(status.st_mode):
+        os.symlink(os.readlink(source), target)
+    elif stat.S_ISREG(status.st_mode):
+        if not has_space(status.st_size, shutil.disk_usage(os.path.dirname(target)).free):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        with open(source, "rb") as original, open(target, "wb") as copy:
+            shutil.copyfileobj(original, copy)
+            copy.flush()
+            os.utime(copy.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
+            os.fsync(copy.fileno())
+    os.unlink(source)  # pipes and sockets have no content
+
+
+def _full(root: str, path: bytes) -> bytes:
+    return os.path.join(os.fsencode(root), path)

@@ -1,0 +1,139 @@
+"""The passive gateway's proof for a directory: it has the active gateway's files, and the next change can arrive.
+
+Equal digests show the first. A directory that is written without a pause may never have them. There it suffices that
+the last full pass was complete, and that the reported changes keep arriving. A recent pass shows the second.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..readiness import Proof
+from ..sentence import Sentence
+from .status import IN_FLUX_S
+
+#: A change may take this long to arrive, s.
+MAX_LAG_S = 3.0
+#: A directory without a pass for this long gets an empty one at the next comparison, s.
+PROBE_AGE_S = 20.0
+#: A directory whose digests never match is given a full pass after this time, s.
+FULL_PASS_AGE_S = 10.0
+#: Two comparisons, with one more to spare, s.
+MAX_AGE_S = 50.0
+#: Back-off after a pass that failed or was incomplete, s: first and longest wait.
+RETRY_INTERVAL_S, MAX_RETRY_INTERVAL_S = 0.5, 10.0
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """One comparison of a directory with the active gateway's. Times are boot times, s.
+
+    :param at: when both directories were last checked for changes.
+    :param declared: the active gateway declares the directory.
+    :param equal: names, contents and modes match.
+    :param fault: why the directory is not safe, whatever the digests say; may be empty.
+    :param unreadable: the active gateway cannot read some files.
+    :param pulled_at: start of the last pass that succeeded; None if there was none.
+    :param complete: the last full pass left nothing out, and no pass has failed since.
+    """
+
+    at: float
+    declared: bool = True
+    equal: bool = False
+    fault: str = ""
+    unreadable: bool = False
+    pulled_at: float | None = None
+    complete: bool = False
+
+
+class Evidence:
+    """What was observed of one directory since this gateway became passive. Times are boot times, s."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._last: Comparison | None = None
+        self._behind_since: float | None = None
+        self._reported_at = self._full_pass_at = self._retry_at = float("-inf")
+        self._retry_interval_s = RETRY_INTERVAL_S
+
+    def record_change(self, now: float) -> None:
+        """Record that the active gateway has reported a change."""
+        self._reported_at = now
+        self.record_doubt(now)
+
+    def record_doubt(self, now: float) -> None:
+        """Record that the directories are not known to be equal."""
+        if self._behind_since is None:
+            self._behind_since = now
+
+    def record_comparison(self, comparison: Comparison, began_at: float) -> None:
+        """Record a comparison, which knows nothing of changes reported after ``began_at``."""
+        self._last = comparison
+        if not comparison.declared or (comparison.equal and not comparison.unreadable):
+            self._behind_since = self._reported_at if comparison.declared and self._reported_at > began_at else None
+            self._full_pass_at = began_at
+            return
+        self.record_doubt(began_at)
+        keeps_up = comparison.complete and not comparison.unreadable and self._is_in_flux(began_at)
+        if keeps_up and comparison.pulled_at is not None:
+            self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
+
+    def claim_full_pass(self, now: float) -> bool:
+        """Return whether the proof needs a full pass now, and count it as begun."""
+        last = self._last
+        if last is None or not last.declared:
+            return False
+        if last.complete:
+            self._retry_interval_s = RETRY_INTERVAL_S
+            due = not last.equal and self._is_in_flux(now) and now - self._full_pass_at > FULL_PASS_AGE_S
+        elif due := now >= self._retry_at:
+            self._retry_at = now + self._retry_interval_s
+            self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
+        if due:
+            self._full_pass_at = now
+        return due
+
+    def needs_probe(self, now: float) -> bool:
+        """Return whether it is time to see if pulling still works."""
+        last = self._last
+        return last is not None and last.pulled_at is not None and now - last.pulled_at > PROBE_AGE_S
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the next comparison can wait."""
+        last = self._last
+        return last is not None and self._behind_since is None and (last.complete or not last.declared)
+
+    def proof(self, now: float, problem: str = "") -> Proof:
+        """Return the proof. ``problem`` is a fault of file replication as a whole."""
+        name, last = self._name, self._last
+        key = f"files_{name}"
+        subject = Sentence("Directory %(name)s", name=name)
+        if problem:
+            return Proof(key, subject, False, Sentence("Files are not replicated: %(why)s", why=problem), now)
+        if last is None:
+            return Proof(key, subject, False, Sentence("Directory %(name)s has not been compared yet.", name=name))
+        observed_at = last.at if last.pulled_at is None or not last.declared else min(last.at, last.pulled_at)
+        fault = self._fault(last, now)
+        if fault:
+            text = fault
+        elif last.declared:
+            text = Sentence("The passive gateway has the files of directory %(name)s, and can copy changes.", name=name)
+        else:
+            text = Sentence("The active gateway does not declare the directory %(name)s.", name=name)
+        return Proof(key, subject, not fault, text, observed_at, MAX_AGE_S)
+
+    def _fault(self, last: Comparison, now: float) -> str:
+        if not last.declared:
+            return ""  # a firmware upgrade may add a directory, and needs a failover
+        if last.fault:
+            return last.fault
+        lags = self._behind_since is not None and now - self._behind_since > MAX_LAG_S
+        if lags and last.unreadable:
+            return Sentence("The active gateway cannot read all files of directory %(name)s.", name=self._name)
+        if lags or last.pulled_at is None or not (last.equal or last.complete or self._is_in_flux(now)):
+            return Sentence("The passive gateway's copy of directory %(name)s is not up to date.", name=self._name)
+        return ""
+
+    def _is_in_flux(self, now: float) -> bool:
+        return now - self._reported_at < IN_FLUX_S
