@@ -49,6 +49,8 @@ _COMMAND_S, _COMMIT_S = 5.0, 30.0
 _MAX_HELD_S, _COMMIT_WAITED_S = 2.0, 0.5
 #: How often conntrackd is asked how many connections it has and what it has received, s.
 _LOOK_INTERVAL_S = 5.0
+#: For this long after its start, each tick asks whether the first message has arrived, s.
+_FIRST_MESSAGE_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, s.
 _READY_S = 10.0
 #: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
@@ -136,6 +138,7 @@ class ConnectionTracking:
         self._entries: dict[str, int] = {}
         self._committing: threading.Thread | None = None
         self._commit: dict[str, Any] | None = None
+        self._heard_at: float | None = None  # when a message of the peer was last seen to have arrived
 
     def configure(self, setup: Mapping[str, Any]) -> None:
         wanted = ConntrackConfig.parsed(setup) if setup else None
@@ -203,9 +206,11 @@ class ConnectionTracking:
             self._resync()
         elif now_s >= self._next_look_s:
             self._next_look_s = now_s + _LOOK_INTERVAL_S
-            self._look()
+            self._look(now_s)
             if not self._under_way() and (port := self._reception.better_port()):
                 self._change_link(port, now_s)
+        elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
+            self._look_for_first_message(now_s)
 
     def status(self) -> dict[str, Any]:
         """Return its state (``off``, ``down``, ``running``), how many connections it knows, what arrives
@@ -233,6 +238,7 @@ class ConnectionTracking:
             "last_commit": self._commit,
             "alarms": [alarm.as_dict() for alarm in alarms],
             "hears": self._reception.hears,
+            "heard_at": self._heard_at,
             "silent": self._reception.silent(),
         }
 
@@ -272,6 +278,7 @@ class ConnectionTracking:
         else:
             self._started_s, self._ready, self._hung = now_s, False, False
             self._reception.restarted()
+            self._heard_at = None
 
     def _begin(self) -> None:
         """Do what is due after conntrackd has started."""
@@ -371,12 +378,12 @@ class ConnectionTracking:
         except ClusterError as error:
             self._holding.failed(f"Packets may be held back for {HELD_S} s: {error.message}")
 
-    def _look(self) -> None:
+    def _look(self, now_s: float) -> None:
         """Count the connections, and see whether the packet rules are still there and name this gateway's addresses."""
         if self._under_way():
             return  # the commit releases the packets when it ends
         self._entries = entries(self._ask_or_end("-s"))
-        self._look_at_arrivals()
+        self._look_at_arrivals(now_s)
         if not self._active and (own := nftables.own_addresses()) != self._own:  # an active one holds nothing back
             self._own = own
             self._load_rules()
@@ -387,10 +394,16 @@ class ConnectionTracking:
             self._hold(not self._active)
         self._problem = None
 
-    def _look_at_arrivals(self) -> None:
+    def _look_for_first_message(self, now_s: float) -> None:
+        if any(counters.size for counters in received(self._ask_or_end("-s link")).values()):
+            self._heard_at = now_s
+
+    def _look_at_arrivals(self, now_s: float) -> None:
         assert self._setup is not None
         counters, heard = received(self._ask_or_end("-s link")), self._reception.hears
         self._reception.looked(counters)
+        if counters and self._reception.hears:
+            self._heard_at = now_s
         if self._reception.hears and not heard:  # a conntrackd started meanwhile cannot know what it missed
             self._ask("-B" if self._active else "-n")
         probe([link for link in self._setup.links if link.port in counters and not counters[link.port].used])

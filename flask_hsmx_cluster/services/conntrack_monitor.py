@@ -17,8 +17,9 @@ from ..errors import ClusterError, RequestRefused
 from ..firewall.rules import CONNTRACKD
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..readiness import Proof
 from ..sentence import Sentence, joined
-from .participant_config import CABLES
+from .participant_config import CABLES, conntrack_setup
 
 LOOK_INTERVAL_S = 5.0
 #: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
@@ -27,6 +28,8 @@ ALARM_AFTER_S = 15.0
 BELIEVED_S = 8.0
 #: A gateway that does not know the request is of an older version. It is asked again after this time, s.
 REFUSED_S = 60.0
+#: The last message that arrived counts for this long, s. The worker looks for them every 5 s.
+MAX_MESSAGE_AGE_S = 20.0
 
 
 @dataclass(frozen=True)
@@ -125,6 +128,29 @@ class ConntrackMonitor(Manager):
         lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
         self.registry.update(lasting, now)
         return found.text if found else "no fault"
+
+    def proofs(self) -> list[Proof]:
+        """The passive gateway's conntrackd must run, and get the active gateway's messages."""
+        shown = self._shown("conntrack")
+        runs = shown.get("state") == "running"
+        if (
+            self._cluster.role() != "passive"
+            or self._cluster.heads() is None
+            or not (runs or conntrack_setup(self._cluster))
+        ):
+            return []
+        if runs and not self._there.runs and boot_time_s() - self._reported_at < BELIEVED_S:
+            return []  # a fault of the active gateway, which has an alarm
+        heard_at = shown.get("heard_at")
+        holds = False
+        if not runs:
+            text = Sentence("conntrackd is not running on the passive gateway.")
+        elif heard_at is None or boot_time_s() - heard_at > MAX_MESSAGE_AGE_S:
+            text = Sentence("conntrackd's messages do not reach the passive gateway.")
+        else:
+            holds = True
+            text = Sentence("conntrackd's messages reach the passive gateway.")
+        return [Proof("conntrack", Sentence("Guests' connections"), holds, text, heard_at, MAX_MESSAGE_AGE_S)]
 
     def _fault(self) -> Alarm | None:
         here = self._report()

@@ -15,12 +15,13 @@ import socket
 import struct
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
 from ..errors import cause_of
 from ..linux.clock import boot_time_s
+from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence, joined
 from .config import GuestCheck, guest_check_from
 from .subprocesses import CommandFailed, Program
@@ -244,6 +245,7 @@ class ProbeState:
     upstream: bool = False
     failures: int = 0
     since: float = field(default_factory=boot_time_s)
+    settled_at: float | None = None  # the last result that was good or bad
 
     def take(self, probe: Callable[[], None]) -> None:
         try:
@@ -253,6 +255,8 @@ class ProbeState:
             self.state = "bad" if self.failures >= FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
         else:
             self.state, self.problem, self.upstream, self.failures = "good", "", False, 0
+        if self.state != "doubtful":
+            self.settled_at = boot_time_s()
 
     def as_dict(self) -> dict[str, Any]:
         return {"state": self.state, "problem": self.problem, "upstream": self.upstream}
@@ -275,6 +279,27 @@ class _Asker:
         for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
             if address:
                 threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
+
+    def proof(self) -> Proof | None:
+        """Return the passive gateway's self-test as a proof; None if it has none, or only raises an alarm."""
+        check, standby = self.check, self.standby
+        if self.active or not self.address or not check.has_self_test or check.moves_role is False:
+            return None
+        name = check.name
+        if standby.settled_at is None:
+            text = Sentence("Check %(name)s has not passed on the passive gateway yet.", name=name)
+        elif standby.state == "bad":
+            text = Sentence("Check %(name)s fails on the passive gateway.", name=name)
+        else:
+            text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
+        return Proof(
+            key=f"guests_{name}",
+            subject=Sentence("Check %(name)s", name=name),
+            holds=standby.settled_at is not None and standby.state != "bad",
+            text=text,
+            observed_at=standby.settled_at,
+            max_age_s=MAX_AGE_S + check.every_s + FAILURES * 2 * check.limit_s,
+        )
 
     def _repeat(self, probe: Callable[[], ProbeState]) -> None:
         wait_s = soon_s = min(AGAIN_S, self.check.every_s)
@@ -357,7 +382,11 @@ class GuestChecks:
         self._reached |= {asker.address for asker in self._askers if not asker.active and asker.served.state == "good"}
 
     def status(self) -> dict[str, Any]:
-        return {"checks": [self._as_dict(asker) for asker in self._askers]}
+        askers = self._askers
+        return {
+            "checks": [self._as_dict(asker) for asker in askers],
+            "proofs": [asdict(proof) for asker in askers if (proof := asker.proof())],
+        }
 
     def _as_dict(self, asker: _Asker) -> dict[str, Any]:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.

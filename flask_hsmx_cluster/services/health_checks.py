@@ -6,12 +6,13 @@ import contextlib
 import threading
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from .config import Check, check_from
 from .hooks import AppNotLoaded, Runner
@@ -69,6 +70,7 @@ class Checks:
         now = boot_time_s()
         return {
             "checks": [self._as_dict(check, now) for check in self._checks],
+            "proofs": [asdict(self._proof(check)) for check in self._checks if check.moves_role],
             "alarms": [
                 Alarm(
                     f"check_{check.name}",
@@ -82,6 +84,20 @@ class Checks:
                 if (found := self._found.get(check.name)) and found.problem
             ],
         }
+
+    def _proof(self, check: Check) -> Proof:
+        """Only a check that may move the role has a proof. The others may depend on the role."""
+        name, result = check.name, self._found.get(check.name)
+        key = f"check_{name}"
+        subject = Sentence("Check %(name)s", name=name)
+        if result is None:
+            return Proof(key, subject, False, Sentence("Check %(name)s has not run yet.", name=name))
+        if result.problem:
+            text = Sentence("Check %(name)s fails on the passive gateway.", name=name)
+        else:
+            text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
+        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)  # they run in turn
+        return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
     def _as_dict(self, check: Check, now: float) -> dict[str, Any]:
         found = self._found.get(check.name)
@@ -97,10 +113,9 @@ class Checks:
     def _run(self) -> None:
         while True:
             for check in self._checks:
-                if boot_time_s() >= self._due.get(check.name, 0.0):
-                    if check.command or self._runner.ready:
-                        with contextlib.suppress(AppNotLoaded):  # nothing new is known
-                            self._found[check.name] = self._carry_out(check)
+                if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
+                    with contextlib.suppress(AppNotLoaded):  # nothing new is known
+                        self._found[check.name] = self._carry_out(check)
                     self._due[check.name] = boot_time_s() + check.every_s
             time.sleep(LOOK_INTERVAL_S)
 

@@ -10,14 +10,16 @@ import socket
 import threading
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
+from ..readiness import Proof
 from ..sentence import Sentence, joined, printable_only, restored
+from . import startable
 from .config import RUNNER_FD, Argv, Hook, stated_hook
 from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
@@ -31,6 +33,7 @@ ANSWER_S = 0.2
 MAX_LOAD_S = 60.0
 _UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
+_NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 #: A failure is shown until the hook has worked again, or for this long, s.
 SHOWN_S = 24 * 3600.0
 
@@ -58,6 +61,7 @@ class Runner:
         self._lock = threading.Lock()  # guards the state of calls; held briefly
         self._tending = threading.Lock()  # held during start and stop; finding leftover processes is slow
         self.ready = False  #: the app is loaded
+        self.responsive_at: float | None = None  #: when the loaded app was last seen waiting for calls
 
     def use(self, user: str, argv: Argv, owner: str) -> None:
         """Register or unregister a user. :meth:`keep` starts the runner.
@@ -91,6 +95,8 @@ class Runner:
         try:
             if self._program is not None:
                 if self._program.code() is None:
+                    if self.ready and self._program.is_responsive():
+                        self.responsive_at = boot_time_s()
                     return
                 self._end()  # what a callable has forked may keep the connection open
             if self._users and boot_time_s() - self._started_at >= self._again_s:
@@ -167,10 +173,8 @@ class Runner:
         """Return the alarm if the app cannot be loaded."""
         if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
             return []
-        text = Sentence("The app is not loaded, so its hooks and checks do not run.")
-        return [
-            Alarm("hooks_app", "critical", text, Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE))
-        ]
+        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE)
+        return [Alarm("hooks_app", "critical", _NOT_LOADED, remedy)]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
@@ -228,6 +232,9 @@ class Hooks:
         self._mark = ""
         self._running: Program | None = None
         self._outcomes: dict[tuple[str, str], _Outcome] = {}
+        self._is_passive = True
+        self._obstacle = ""  # why a hook's command could not be run
+        self._inspected_at: float | None = None
 
     def configure(self, setup: Mapping[str, Any]) -> None:
         owner = str(setup.get("owner", ""))
@@ -239,6 +246,7 @@ class Hooks:
         self._runner.keep()
 
     def before_active(self) -> None:
+        self._is_passive = False
         self._call("before_active", "active")
 
     def after_active(self) -> None:
@@ -248,6 +256,7 @@ class Hooks:
         self._call("before_passive", "passive")
 
     def after_passive(self) -> None:
+        self._is_passive = True
         self._call("after_passive", "passive")
 
     def stop_now(self) -> None:
@@ -255,6 +264,9 @@ class Hooks:
             running.send(signal.SIGKILL)
 
     def tick(self, now_s: float) -> None:
+        if self._inspected_at is None or now_s - self._inspected_at >= startable.REINSPECT_INTERVAL_S:
+            self._obstacle = next(self._obstacles(), "")
+            self._inspected_at = now_s
         self._runner.keep()
 
     def status(self) -> dict[str, Any]:
@@ -263,9 +275,28 @@ class Hooks:
             "ready": self._runner.ready or not self._runner.needed,
             "hooks": [self._as_dict(hook, now) for hook in list(self._hooks)],
             "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
+            "proofs": [asdict(self._proof())] if self._hooks and self._is_passive else [],
         }
 
+    def _obstacles(self) -> Iterator[str]:
+        for hook in self._hooks:
+            if hook.command and (why := startable.program_obstacle(hook.command)):
+                yield Sentence("Hook %(name)s (%(step)s) would fail: %(why)s", name=hook.name, step=hook.step, why=why)
+
+    def _proof(self) -> Proof:
+        subject = Sentence("Hooks")
+        observed_at = self._inspected_at
+        if self._obstacle:
+            return Proof("hooks", subject, False, self._obstacle, observed_at)
+        if any(not hook.command for hook in self._hooks):
+            if not self._runner.ready:
+                return Proof("hooks", subject, False, _NOT_LOADED, observed_at)
+            observed_at = self._runner.responsive_at
+        return Proof("hooks", subject, True, Sentence("The hooks can be called on the passive gateway."), observed_at)
+
     def _alarms(self, now: float) -> Iterator[Alarm]:
+        if self._obstacle:
+            yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < SHOWN_S:

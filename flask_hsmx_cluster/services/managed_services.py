@@ -5,13 +5,17 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence, joined
+from . import startable
 from .config import Argv, Service, service_from
+from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
@@ -25,7 +29,6 @@ STEADY_S = 30.0
 END_S, END_NOW_S = 0.4, 0.2
 
 UNKNOWN = float("-inf")
-SYSTEMCTL = "/usr/bin/systemctl"
 _RETRIED = Sentence("It is retried automatically.")
 
 
@@ -44,6 +47,9 @@ class Managed:
         self.asked_at = UNKNOWN  #: when it was last known whether it runs
         self.stale: ClusterError | None = None  #: why its refresh failed when this gateway became active
         self.refresh_at = float("-inf")
+        self.obstacle = ""  #: why it could not be started
+        self.inspected_at: float | None = None  #: when that was last checked; None while this gateway is active
+        self.looked_at = UNKNOWN  #: when it was last seen running or stopped
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return the commands for start, stop and status."""
@@ -86,14 +92,52 @@ class Managed:
                     now,
                 )
             self.turned(self.program is not None)
+            self.looked_at = now
         elif now - self.asked_at >= STATUS_INTERVAL_S:
             self.asked_at = now
             ran = self.runs
             self.turned(Program(self.commands()[2], self.mark).wait(self.service.limit_s) == 0)
+            self.looked_at = now
             if ran and not self.runs:
                 self.failed(CommandFailed(Sentence("it has stopped."), Sentence("See the service's log.")), now)
         if self.runs and now - self.since > STEADY_S:
             self.failures, self.problem = 0, None
+
+    def inspect(self, now: float) -> None:
+        """On the passive gateway: see whether a takeover could start it, when that is due."""
+        interval_s = REINSPECT_INTERVAL_S if self.obstacle else INSPECT_INTERVAL_S
+        if self.inspected_at is not None and now - self.inspected_at < interval_s:
+            return
+        service = self.service
+        commands = (service.run, service.start, service.stop, service.status, service.refresh)
+        obstacle = next(filter(None, (startable.program_obstacle(argv) for argv in commands if argv)), "")
+        if service.unit and not obstacle:
+            obstacle = startable.unit_obstacle(service.unit, service.limit_s)
+        self.obstacle = obstacle
+        self.inspected_at = now
+
+    def proof(self, max_age_s: float) -> Proof:
+        """Return whether it is as a takeover needs it on the passive gateway."""
+        name, runs_on_both = self.service.name, self.service.runs_on == "both"
+        key = f"service_{name}"
+        subject = Sentence("Service %(name)s", name=name)
+        if self.inspected_at is None or self.looked_at == UNKNOWN:
+            return Proof(key, subject, False, Sentence("Service %(name)s has not been checked yet.", name=name))
+        if self.obstacle:
+            text = self.obstacle_text()
+        elif runs_on_both and self.runs:
+            text = Sentence("Service %(name)s is running on the passive gateway.", name=name)
+        elif runs_on_both:
+            text = Sentence("Service %(name)s is not running on the passive gateway.", name=name)
+        elif self.runs:
+            text = Sentence("Service %(name)s has not stopped on the passive gateway.", name=name)
+        else:
+            text = Sentence("Service %(name)s is installed on the passive gateway.", name=name)
+        holds = not self.obstacle and self.runs is runs_on_both
+        return Proof(key, subject, holds, text, min(self.inspected_at, self.looked_at), max_age_s)
+
+    def obstacle_text(self) -> str:
+        return Sentence("Service %(name)s would fail at a takeover: %(why)s", name=self.service.name, why=self.obstacle)
 
     def refresh(self) -> None:
         """Run the service's refresh command, which updates the kernel's state."""
@@ -182,6 +226,11 @@ class FirmwareServices:
 
     def tick(self, now_s: float) -> None:
         for managed in self._all:
+            if self._allowed:
+                managed.obstacle = ""
+                managed.inspected_at = None
+            else:
+                managed.inspect(now_s)
             try:
                 managed.look(now_s)
                 wanted = self._wanted(managed)
@@ -198,7 +247,9 @@ class FirmwareServices:
     def status(self) -> dict[str, Any]:
         shown = [managed.as_dict(self._wanted(managed)) for managed in list(self._all)]
         alarms = [alarm.as_dict() for managed in list(self._all) for alarm in self._alarms(managed)]
-        return {"services": shown, "alarms": alarms}
+        max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._all)  # they are checked in turn
+        proofs = [] if self._allowed else [asdict(managed.proof(max_age_s)) for managed in list(self._all)]
+        return {"services": shown, "alarms": alarms, "proofs": proofs}
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
@@ -253,7 +304,7 @@ class FirmwareServices:
             managed.program = None
         managed.problem = None
         managed.turned(True)
-        managed.asked_at = boot_time_s()
+        managed.asked_at = managed.looked_at = boot_time_s()
 
     def _stop(self, which: Sequence[Managed]) -> None:
         """Stop services, all at the same time.
@@ -286,6 +337,7 @@ class FirmwareServices:
             try:
                 program.succeed(managed.service.limit_s)
                 managed.problem, managed.failures, managed.asked_at = None, 0, boot_time_s()
+                managed.looked_at = managed.asked_at
                 managed.turned(False)
             except ClusterError as error:
                 refused(managed, error)
@@ -302,7 +354,9 @@ class FirmwareServices:
             )
             remedy = joined([stale.remedy, _RETRIED])
             return [Alarm(f"service_{name}", "critical", text, remedy)]
-        if problem is None or (managed.runs is wanted and managed.failures < 2):
+        if managed.obstacle and managed.runs is wanted:
+            return [Alarm(f"service_{name}", "warning", managed.obstacle_text(), startable.REMEDY)]
+        if problem is None or not (managed.runs or wanted) or (managed.runs and wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:
             text = Sentence(

@@ -17,8 +17,10 @@ from ..errors import ClusterError
 from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..readiness import Proof
 from ..sentence import Sentence
 from .guest_monitor import GuestMonitor
+from .participant import Stage
 from .participant_config import (
     BOUND_LEASES,
     PARTS,
@@ -38,6 +40,8 @@ LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
 MAX_SILENT_S = 90.0
 SET_UP_TIMEOUT_S = 10.0
+#: The worker ticks twice a second. Its last tick counts for this long, s.
+MAX_TICK_AGE_S = 10.0
 
 
 class ServicesManager(WorkerManager[ServicesProcess]):
@@ -56,6 +60,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         super().__init__(worker, started)
         self._cluster, self._client = cluster, client
         self._conntrack_absent = False
+        self._needs_proof = False  # conntrackd alone has a proof of its own
         self._answered_at = boot_time_s()
         self.registry = AlarmRegistry(cluster.store.record)
         self._guests: GuestMonitor | None = None
@@ -84,6 +89,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         with ExitStack() as afterwards, self._setting_up():
             parts = self._parts()
             follow = bool(parts)
+            self._needs_proof = bool(parts.keys() - {"conntrack", "passive_internet"})
             self._conntrack_absent = self._cluster.heads() is not None and conntrack_is_absent(self._cluster)
             self._client.checks = checks_that_move(self._cluster)
             self._client.awaited = frozenset(
@@ -121,6 +127,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         }
         if self._ensure_running():
             self._answered_at = boot_time_s()
+            self._shown = {**self._shown, "ticked_at": None}  # its predecessor's ticks prove nothing
         if wanted != self._in_force:
             self._configure(wanted, within_s)
         return "set up"
@@ -187,7 +194,38 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         """Return a participant's last status; empty before the first."""
         return dict(self._shown.get("participants", {}).get(participant, {}))
 
+    def proofs(self) -> list[Proof]:
+        if not self._needs_proof or self._cluster.role() != "passive":
+            return []
+        shown, problem = self._shown, self._problem
+        subject = Sentence("The process for services and hooks")
+        if problem:
+            return [Proof("services", subject, False, problem.message, boot_time_s())]
+        if shown.get("stage") != Stage.PASSIVE or not self._worker.alive():
+            return [
+                Proof("services", subject, False, Sentence("The passive gateway's services have not reported yet."))
+            ]
+        text = Sentence("The passive gateway's services follow its role.")
+        return [
+            Proof("services", subject, True, text, shown.get("ticked_at"), MAX_TICK_AGE_S),
+            *(Proof(**proof) for status in shown["participants"].values() for proof in status.get("proofs", ())),
+        ]
+
+    def _stalled_alarms(self) -> Iterator[Alarm]:
+        """Yield an alarm if evidence has stopped coming, because nothing else would tell."""
+        now = boot_time_s()
+        for proof in self.proofs():
+            if proof.observed_at is not None and now - proof.observed_at > proof.max_age_s:
+                yield Alarm(
+                    "services_stalled",
+                    "warning",
+                    Sentence("%(subject)s: the state on this gateway can no longer be checked.", subject=proof.subject),
+                    Sentence("See the agent's log (journalctl -u hsmx-cluster-agent)."),
+                )
+                return
+
     def alarms(self) -> Iterator[Alarm]:
+        yield from self._stalled_alarms()
         problem = self._problem
         if problem and self._client.follow:
             name = self._cluster.config.node_name

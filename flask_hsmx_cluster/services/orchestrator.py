@@ -80,6 +80,7 @@ class Orchestrator:
         #: The stage and turn that are reached or under way; None at the start, and after everything was stopped.
         self._at: tuple[Stage, int] | None = None
         self._stopping = threading.RLock()  # a signal may come to the thread that stops everything
+        self._ticked_at: float | None = None
         threading.Thread(target=self._run, name="orchestrator", daemon=True).start()
 
     def want(self, stage: Stage, turn: int) -> None:
@@ -148,9 +149,10 @@ class Orchestrator:
         raise ClusterError(Sentence("%(participant)s accepts no commands.", participant=participant))
 
     def status(self) -> dict[str, Any]:
-        """Return the stage and what each participant shows, by its name."""
+        """Return the stage, the boot time of the last tick, and what each participant shows, by its name."""
         shown = {lane.participant.name: lane.participant.status() for lane in self._lanes}
-        return {"stage": self._at[0].value if self._at else Stage.PASSIVE.value, "participants": shown}
+        stage = self._at[0] if self._at else Stage.PASSIVE
+        return {"stage": stage.value, "ticked_at": self._ticked_at, "participants": shown}
 
     # -- the orchestrator's thread ------------------------------------------------------------------------------
 
@@ -166,6 +168,7 @@ class Orchestrator:
                 self._tick(stage)
 
     def _tick(self, stage: Stage) -> None:
+        self._ticked_at = boot_time_s()
         for lane in self._lanes:
             if not lane.busy:
                 self._begin(lane, stage, "tick")

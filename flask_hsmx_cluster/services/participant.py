@@ -73,7 +73,11 @@ class Participant(Protocol):
         """
 
     def status(self) -> dict[str, Any]:
-        """Return the status without blocking. The entry ``alarms`` is a list of :meth:`Alarm.as_dict`."""
+        """Return the status without blocking.
+
+        The entry ``alarms`` is a list of :meth:`Alarm.as_dict`. The entry ``proofs`` has the fields of each
+        :class:`Proof`, and counts on the passive gateway.
+        """
 
 
 @runtime_checkable

@@ -85,6 +85,13 @@ class Program:
         """Return its exit code; None while it runs."""
         return self._process.poll()
 
+    def is_responsive(self) -> bool:
+        """Return whether it runs, and is neither stopped nor stuck in the kernel."""
+        try:
+            return Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"S")
+        except (OSError, IndexError):
+            return False
+
     def wait(self, limit_s: float) -> int:
         """Wait for its end and return its exit code.
 

@@ -1,0 +1,69 @@
+"""Finds out whether a program or a systemd unit could be started, without starting it."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+
+from ..errors import cause_of
+from ..sentence import Sentence, printable_only
+
+SYSTEMCTL = "/usr/bin/systemctl"
+#: How often the passive gateway checks this, s: while all is well, and after a failure.
+INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S = 10.0, 2.0
+REMEDY = Sentence("Install or unmask it again.")
+#: The agent's sandbox shows these directories as a unit sees them.
+_VISIBLE = ("/bin/", "/opt/", "/sbin/", "/usr/")
+_PROPERTIES = "LoadState,ExecStart,RootDirectory,RootImage"
+
+
+def program_obstacle(argv: Sequence[str]) -> str:
+    """Return why a command could not be run; empty if nothing is known against it."""
+    program = argv[0]
+    if not os.path.isfile(program) or not os.access(program, os.X_OK):
+        return _missing(program)
+    with suppress(OSError), open(program, "rb") as file:
+        if (script := re.match(rb"#![ \t]*(/\S+)", file.read(256))) and not os.access(script[1], os.X_OK):
+            return _missing(script[1].decode(errors="replace"))
+    if os.path.basename(program) == "env":
+        command = [part for part in argv[1:] if "=" not in part]
+        if command and command[0].startswith("/"):
+            return program_obstacle(command)
+    return ""
+
+
+def unit_obstacle(unit: str, timeout_s: float) -> str:
+    """Return why systemd would not start a unit; empty if nothing is known against it."""
+    argv = [SYSTEMCTL, "show", f"--property={_PROPERTIES}", unit]
+    try:
+        output = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, check=True
+        ).stdout
+    except OSError as error:
+        return Sentence("%(program)s cannot be started: %(why)s.", program=SYSTEMCTL, why=cause_of(error))
+    except subprocess.SubprocessError:
+        return Sentence("systemd does not report the state of %(unit)s.", unit=unit)
+    text = output.decode(errors="replace")
+    if (state := re.search(r"^LoadState=([a-z-]+)$", text, re.MULTILINE)) and state[1] != "loaded":
+        return Sentence("systemd reports the unit %(unit)s as %(state)s.", unit=unit, state=state[1])
+    if re.search(r"^Root(Directory|Image)=.", text, re.MULTILINE):
+        return ""  # its programs are elsewhere
+    for program in re.findall(r"^ExecStart=\{ path=(\S+) ;.* ignore_errors=no ", text, re.MULTILINE):
+        if program.startswith(_VISIBLE) and _is_absent(program):
+            return _missing(program)
+    return ""
+
+
+def _is_absent(path: str) -> bool:
+    """A unit may run a program that the agent's user cannot even see."""
+    try:
+        return not os.stat(path).st_mode & 0o111
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
+def _missing(program: str) -> str:
+    return Sentence("%(program)s is missing or not executable.", program=printable_only(program))
