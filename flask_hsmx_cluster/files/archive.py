@@ -41,10 +41,13 @@ class Archive:
         """Put the next files into a new set."""
         self._set = None
 
-    def confirm(self, stamps: Mapping[bytes, Stamp]) -> None:
-        """Record that the peer has all these files too."""
-        for path, stamp in stamps.items():
-            self._replicas.setdefault(path, stamp)  # a running pass may just have displaced the recorded version
+    def confirm(self, stamps: Mapping[bytes, Stamp], during_pass: bool) -> None:
+        """Record that the peer has all these files too. A running pass may just have displaced a recorded version."""
+        if during_pass:
+            for path, stamp in stamps.items():
+                self._replicas.setdefault(path, stamp)
+        else:
+            self._replicas = dict(stamps)
 
     def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
         """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""

@@ -26,13 +26,13 @@ from ..peer.http_client import PeerRoute
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..preflight.checks import routes_between
 from ..readiness import Proof
-from ..sentence import Sentence, joined
+from ..sentence import Sentence
 from . import peer_replies
-from .config import Files, Tree, Way, way
-from .dry_run import DELETIONS_PART, MAX_DELETIONS
+from .config import Files, Way, way
 from .preflight import LOGIN_REMEDY, host_key, login_problem
 from .proof import Comparison, Evidence
-from .status import ACCESS_REMEDY, Seen, tree_state
+from .status import Seen, tree_state
+from .tree_alarms import tree_alarms
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
@@ -488,7 +488,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             )
         proofs = {proof.key: proof for proof in self.proofs()}
         for tree in self._files.trees:
-            alarms = list(self._tree_alarms(tree))
+            alarms = list(tree_alarms(tree, self._cluster.role(), self._seen))
             yield from alarms
             yield from self._proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
 
@@ -511,108 +511,6 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("Directory %(name)s is not known to be up to date on the passive gateway.", name=name),
                 Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
             )
-
-    def _tree_alarms(self, tree: Tree) -> Iterator[Alarm]:
-        state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
-        if state["state"] == "asks_there":
-            yield Alarm(
-                f"peer_files_asks_{tree.name}",
-                "critical",
-                Sentence(
-                    "%(asks)s files in directory %(name)s were deleted on this gateway. The other "
-                    "gateway keeps its copies until you approve the deletion.",
-                    asks=f"{state['asks']:,}",
-                    name=tree.name,
-                ),
-                Sentence("Find out why they were deleted. Then open the Files page of the other gateway."),
-            )
-        elif state["asks"]:
-            text = Sentence(
-                "The other gateway no longer has %(asks)s of the %(of)s files in directory %(name)s. This "
-                "gateway keeps its copies until you approve the deletion (limit: %(share)s or %(limit)s "
-                "files).",
-                asks=f"{state['asks']:,}",
-                of=f"{state['of']:,}",
-                name=tree.name,
-                share=f"{DELETIONS_PART:.0%}",
-                limit=f"{MAX_DELETIONS:,}",
-            )
-            yield Alarm(
-                f"files_asks_{tree.name}",
-                "critical",
-                text,
-                Sentence(
-                    "Find out why they were deleted. If it was intended, approve the deletion on this "
-                    "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
-                    name=tree.name,
-                ),
-            )
-        if state["state"] == "failed":
-            yield Alarm(
-                f"files_failed_{tree.name}",
-                "warning",
-                Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
-                state["remedy"] or Sentence("It is retried automatically."),
-            )
-        summary = self._seen.shown.get("trees", {}).get(tree.name, {})
-        if summary.get("problem"):
-            yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
-        elif state["state"] == "absent":
-            yield Alarm(
-                f"files_absent_{tree.name}",
-                "warning",
-                Sentence("%(path)s is missing or not readable.", path=tree.path),
-                joined([Sentence("Create the directory."), ACCESS_REMEDY]),
-            )
-        if state["unreadable"]:
-            count, first = state["unreadable_count"], state["unreadable"][0]
-            yield Alarm(
-                f"files_unreadable_{tree.name}",
-                "warning",
-                Sentence(
-                    "Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
-                    count=f"{count:,}",
-                    name=tree.name,
-                    first=first,
-                ),
-                Sentence("Give the agent's user read access to them."),
-            )
-        if self._cluster.role() == "passive" and summary.get("unwritable") and state["state"] != "failed":
-            yield Alarm(
-                f"files_unwritable_{tree.name}",
-                "warning",
-                Sentence(
-                    "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
-                    path=Path(tree.path, summary["unwritable"][0]),
-                ),
-                ACCESS_REMEDY,
-            )
-        if self._cluster.role() == "active" and (skipped := self._skipped(tree.name, summary)):
-            yield Alarm(
-                f"files_skipped_{tree.name}",
-                "warning",
-                Sentence(
-                    "%(path)s is a link or too large. It is not copied, and would be missing after a failover.",
-                    path=Path(tree.path, skipped[0]),
-                ),
-                Sentence(
-                    "Raise file_mb for a large file. For a link, declare its target as a directory and create the link "
-                    "on both gateways. Exclude the name if no copy is needed."
-                ),
-            )
-        if state["state"] == "undeclared":
-            yield Alarm(
-                f"files_undeclared_{tree.name}",
-                "warning",
-                Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
-                Sentence("Give both gateways the same firmware and configuration."),
-            )
-
-    def _skipped(self, name: str, summary: dict[str, Any]) -> list[str]:
-        """Return paths that lead to data here, and would not after a failover."""
-        details = self._seen.details.get(name)
-        links = [link for link in summary.get("links", ()) if details and link not in details.links]
-        return [*summary.get("unprotected", ()), *links]
 
     def _record(self, found: dict[str, Any]) -> None:
         """Record one event for each set of archived files."""

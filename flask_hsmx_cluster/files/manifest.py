@@ -55,6 +55,7 @@ class Summary:
     :param unwritable: directories in which this process may not write, a few of them.
     :param unprotected: files that are too large, and links to data outside of the trees, a few of them.
     :param links: links to directories that are replicated.
+    :param unwatched: the number of directories that inotify cannot watch.
     :param problem: why the directory is not read, if it exists; ``remedy``: what to do.
     """
 
@@ -68,6 +69,7 @@ class Summary:
     unwritable: tuple[str, ...] = ()
     unprotected: tuple[str, ...] = ()
     links: tuple[str, ...] = ()
+    unwatched: int = 0
     problem: str = ""
     remedy: str = ""
 

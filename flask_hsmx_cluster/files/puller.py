@@ -189,7 +189,7 @@ class Puller:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
             if self._passive and name in self._archives:
-                self._archives[name].confirm(stamps)
+                self._archives[name].confirm(stamps, during_pass=name in self._running)
 
     @property
     def busy(self) -> bool:
@@ -311,7 +311,7 @@ class Puller:
             self._note_new(tree, plan.coming)
         elif not asks:
             archive.begin_set()
-        displaced = [item.path for item in changes if item.is_received or (item.is_deleted and not asks)]
+        displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
         archive.forget_changed(tree.path, displaced)
         self._require_archive_space(tree, archive.own_size(tree.path, displaced))
         with self._archiving(tree, result) as (holding, received):
@@ -384,10 +384,10 @@ class Puller:
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.Item]:
         """Run a dry run while still pulling named files. Return the changes that are left."""
         if tree.name in self._fresh:
-            return list(dry_run.items(self._lines(dry)))
+            return list(dry_run.items(self._lines(dry, b"", result)))
         key, named = (tree.name, False), set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
-            lines = executor.submit(lambda: list(self._lines(dry)))
+            lines = executor.submit(lambda: list(self._lines(dry, b"", result)))
             lines.add_done_callback(lambda _: self._wake())
             while not lines.done():
                 with self._lock:
@@ -505,7 +505,8 @@ class Puller:
             raise Stopped("ended")
         if code in (_PARTIAL, _VANISHED) and result is not None:
             harmless = all(map(_HARMLESS.search, complaints.splitlines()))
-            result.partly = message if code == _PARTIAL and not harmless else ""
+            if code == _PARTIAL and not harmless:
+                result.partly = message
         elif code in _LOCAL_ERRORS:
             raise ClusterError(
                 Sentence("Copying failed: %(message)s", message=message),

@@ -12,6 +12,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
@@ -147,11 +148,6 @@ class Tracker:
         self.known = threading.Event()
         self.summary = Summary()
 
-    @property
-    def unwatched(self) -> int:
-        """The number of directories beyond the kernel's watch limit."""
-        return len(self._watch.unwatched)
-
     def run(self) -> None:
         """Track changes until :meth:`end`."""
         while not self._ended:
@@ -269,4 +265,6 @@ class Tracker:
     def _summarised(self) -> Summary:
         if self._refusal:
             return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
-        return self._manifest.summary(self._state.real_paths()) if self._location else Summary()
+        if not self._location:
+            return Summary()
+        return replace(self._manifest.summary(self._state.real_paths()), unwatched=len(self._watch.unwatched))

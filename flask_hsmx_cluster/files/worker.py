@@ -183,7 +183,6 @@ class FilesWorker:
             "revision": self._revision,
             "trees": {name: asdict(tracker.summary) for name, tracker in self._trackers.items() if known},
             "checked_at": {name: tracker.checked_at for name, tracker in self._trackers.items()},
-            "unwatched": sum(tracker.unwatched for tracker in self._trackers.values()),
             "now": boot_time_s(),
             **(self._puller.as_dict() if self._puller else {}),
         }

@@ -43,6 +43,21 @@ def state(gateway: Gateway) -> str:
     return str(shown(gateway)["state"])
 
 
+def alarms(gateway: Gateway) -> set[str]:
+    return {alarm["key"] for alarm in gateway.call("status")["alarms"]}
+
+
+def move_behind_link(gateway: Gateway, name: str) -> None:
+    """Copy the declared directory, and point the declared path to the copy with a link of the web app's user."""
+    subprocess.run(["cp", "-a", f"{tree(gateway)}/.", gateway.files / name], check=True)
+    link = gateway.files / "link"
+    link.symlink_to(name)
+    os.lchown(link, WEB_UID, GROUP)
+    if not tree(gateway).is_symlink():
+        tree(gateway).rename(gateway.files / "former")
+    link.rename(tree(gateway))
+
+
 def why(lab: Lab) -> str:
     return "\n".join(f"{one.call('status')['files']}\n{one.log('agent')[-1500:]}" for one in lab.gateways)
 
@@ -132,6 +147,21 @@ def test_what_never_leaves_a_gateway_and_what_is_dangerous(lab: Lab) -> None:
     wait_until(lambda: shown(lab.a)["left_out"] == 3, lambda: why(lab))
 
 
+def test_a_closed_port_is_an_alarm_until_the_change_has_arrived(lab: Lab) -> None:
+    wait_alike(lab)
+    rules = (
+        "table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject with tcp reset; }; }"
+    )
+    lab.a.namespace.run("nft", "-f", "-", stdin=rules)
+    try:
+        put(tree(lab.a) / "page0.html", b"the new prices")
+        wait_until(lambda: "files_failed_portal" in alarms(lab.b), lambda: why(lab))
+    finally:
+        lab.a.namespace.run("nft", "delete table ip closed")
+    wait_until(lambda: "files_failed_portal" not in alarms(lab.b), lambda: why(lab))
+    assert (tree(lab.b) / "page0.html").read_bytes() == b"the new prices"
+
+
 def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:
     wait_alike(lab)
     key, hosts = lab.b.state / "files" / "key", lab.b.state / "files" / "known_hosts"
@@ -199,6 +229,23 @@ def test_the_backup_link_carries_on_and_a_fail_over_turns_it_round(lab: Lab) -> 
     wait_alike(lab)
 
 
+def test_modes_arrive_on_files_that_the_web_app_made_while_this_gateway_was_active(lab: Lab) -> None:
+    active = wait_for_roles(lab, lab.b)
+    (tree(active) / "page0.html").chmod(0o750)
+    copy = tree(lab.a) / "page0.html"
+    wait_until(lambda: copy.stat().st_mode & 0o7777 == 0o770, lambda: why(lab))
+    wait_alike(lab)
+
+
+def test_a_declared_path_may_become_a_link(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    for gateway in lab.gateways:
+        move_behind_link(gateway, "first")
+    put(tree(active) / "linked", b"behind a link")
+    wait_until((tree(lab.other(active)) / "linked").exists, lambda: why(lab))
+    wait_alike(lab)
+
+
 def test_an_older_firmware_has_a_daemon_with_a_secret_for_the_peer_alone(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["HSMX_CLUSTER_FIRMWARE_VERSION"] = "5.2.02" if gateway is lab.a else "5.2.03"
@@ -208,6 +255,7 @@ def test_an_older_firmware_has_a_daemon_with_a_secret_for_the_peer_alone(lab: La
         gateway.start_agent()
         gateway.wait_until_ready()
     active = wait_for_roles(lab)
+    move_behind_link(active, "second")
     put(tree(active) / "old", b"over 873")
     other = lab.other(active)
     wait_until(lambda: (tree(other) / "old").exists(), lambda: why(lab), 60)

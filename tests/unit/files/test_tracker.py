@@ -12,6 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.files import tracker
 from flask_hsmx_cluster.files.config import Tree
+from flask_hsmx_cluster.files.manifest import Summary
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.status import Seen
 from flask_hsmx_cluster.files.tracker import Tracker
@@ -39,6 +40,13 @@ class Followed:
         self._said, self._now = [], self._now + after_s
         self._tracker.catch_up(self._now)
         return self._said
+
+    @property
+    def summary(self) -> Summary:
+        return self._tracker.summary
+
+    def lose_events(self) -> None:
+        self._tracker._watch.take()
 
 
 @pytest.fixture
@@ -125,3 +133,49 @@ def test_a_directory_that_is_made_anew_is_followed_at_once(tree: Followed) -> No
     assert tree.said() == [None]
     (tree.root / "leases").write_text("new")
     assert tree.said() == [LEASES]
+
+
+def test_a_changed_mode_asks_for_a_full_pass(tree: Followed) -> None:
+    (tree.root / "leases").chmod(0o750)
+    assert tree.said() == [None]
+    (tree.root / "leases").chmod(0o770)
+    assert tree.said() == [], "the copy's mode is the same"
+
+
+def test_a_root_that_is_a_link_is_followed_when_it_is_repointed(tmp_path_factory: pytest.TempPathFactory) -> None:
+    tree, disk = Followed(tmp_path_factory.mktemp("state")), tmp_path_factory.mktemp("disk")
+    shutil.rmtree(tree.root)
+    for target in (disk / "first", disk / "second"):
+        target.mkdir()
+        tree.root.unlink(missing_ok=True)
+        tree.root.symlink_to(target)
+        tree.said()
+        (target / "leases").write_text("new")
+        assert tree.said() == [LEASES]
+
+
+@pytest.mark.parametrize("target", ["files", "/etc"])
+def test_a_link_to_the_state_or_the_system_is_not_followed(tree: Followed, target: str) -> None:
+    shutil.rmtree(tree.root)
+    tree.root.symlink_to(target)
+    tree.said()
+    assert tree.summary.digest == ""
+    assert "cannot be replicated" in tree.summary.problem
+
+
+def test_a_scan_finds_what_inotify_has_missed(tree: Followed) -> None:
+    (tree.root / "new").write_text("x")
+    tree.lose_events()
+    assert tree.said() == []
+    assert tree.said(tracker.SCAN_INTERVAL_S) == [None]
+
+
+def test_skipped_paths_that_lead_to_data_are_named(tree: Followed, tmp_path_factory: pytest.TempPathFactory) -> None:
+    (tree.root / "uploads").symlink_to(tmp_path_factory.mktemp("disk"))
+    (tree.root / "dangling").symlink_to("nothing")
+    (tree.root / "system").symlink_to("/usr/share")
+    os.mkfifo(tree.root / "pipe")
+    with (tree.root / "video").open("wb") as video:
+        video.truncate(2**31)
+    tree.said()
+    assert tree.summary.unprotected == ("uploads", "video")

@@ -33,6 +33,8 @@ class Pair:
 
         cluster: Any = SimpleNamespace(
             config=SimpleNamespace(node_name=name),
+            role=lambda: "active" if name == "a" else "passive",
+            heads=object,
             heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
             store=SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text)),
         )
@@ -95,3 +97,11 @@ def test_an_older_partner_owes_messages_but_no_probes(pair: Pair) -> None:
     assert not pair.after(600) and pair.requests <= 10
     pair.shown["a"] |= DEAF
     assert "do not arrive (from b to a)" in pair.after(30)[0]
+
+
+@pytest.mark.parametrize(("heard_at", "holds"), [(None, False), (10.0, False), (55.0, True)])
+def test_the_passive_gateway_proves_that_messages_arrive(pair: Pair, heard_at: float | None, holds: bool) -> None:
+    pair.now = 60.0
+    pair.shown["b"]["heard_at"] = heard_at
+    assert [(proof.holds, proof.observed_at) for proof in pair.sides["b"].proofs()] == [(holds, heard_at)]
+    assert pair.sides["a"].proofs() == []

@@ -1,0 +1,128 @@
+"""The alarms of one declared directory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ..alarms import Alarm
+from ..linux.clock import boot_time_s
+from ..sentence import Sentence, joined
+from .config import Tree
+from .dry_run import DELETIONS_PART, MAX_DELETIONS
+from .peer_replies import Details
+from .status import ACCESS_REMEDY, Seen, tree_state
+
+
+def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
+    """Yield the alarms of a tree on this gateway."""
+    state = tree_state(tree.name, tree.path, role, seen, boot_time_s())
+    if state["state"] == "asks_there":
+        yield Alarm(
+            f"peer_files_asks_{tree.name}",
+            "critical",
+            Sentence(
+                "%(asks)s files in directory %(name)s were deleted on this gateway. The other "
+                "gateway keeps its copies until you approve the deletion.",
+                asks=f"{state['asks']:,}",
+                name=tree.name,
+            ),
+            Sentence("Find out why they were deleted. Then open the Files page of the other gateway."),
+        )
+    elif state["asks"]:
+        text = Sentence(
+            "The other gateway no longer has %(asks)s of the %(of)s files in directory %(name)s. This "
+            "gateway keeps its copies until you approve the deletion (limit: %(share)s or %(limit)s "
+            "files).",
+            asks=f"{state['asks']:,}",
+            of=f"{state['of']:,}",
+            name=tree.name,
+            share=f"{DELETIONS_PART:.0%}",
+            limit=f"{MAX_DELETIONS:,}",
+        )
+        yield Alarm(
+            f"files_asks_{tree.name}",
+            "critical",
+            text,
+            Sentence(
+                "Find out why they were deleted. If it was intended, approve the deletion on this "
+                "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
+                name=tree.name,
+            ),
+        )
+    if state["state"] == "failed":
+        yield Alarm(
+            f"files_failed_{tree.name}",
+            "warning",
+            Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
+            state["remedy"] or Sentence("It is retried automatically."),
+        )
+    summary = seen.shown.get("trees", {}).get(tree.name, {})
+    if summary.get("problem"):
+        yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
+    elif state["state"] == "absent":
+        yield Alarm(
+            f"files_absent_{tree.name}",
+            "warning",
+            Sentence("%(path)s is missing or not readable.", path=tree.path),
+            joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+        )
+    if state["unreadable"]:
+        count, first = state["unreadable_count"], state["unreadable"][0]
+        yield Alarm(
+            f"files_unreadable_{tree.name}",
+            "warning",
+            Sentence(
+                "Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
+                count=f"{count:,}",
+                name=tree.name,
+                first=first,
+            ),
+            Sentence("Give the agent's user read access to them."),
+        )
+    if role == "passive" and summary.get("unwritable") and state["state"] != "failed":
+        yield Alarm(
+            f"files_unwritable_{tree.name}",
+            "warning",
+            Sentence(
+                "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
+                path=Path(tree.path, summary["unwritable"][0]),
+            ),
+            ACCESS_REMEDY,
+        )
+    if role == "active" and (skipped := _skipped(summary, seen.details.get(tree.name))):
+        yield Alarm(
+            f"files_skipped_{tree.name}",
+            "warning",
+            Sentence(
+                "%(path)s is a link or too large. It is not copied, and would be missing after a failover.",
+                path=Path(tree.path, skipped[0]),
+            ),
+            Sentence(
+                "Raise file_mb for a large file. For a link, declare its target as a directory and create the link "
+                "on both gateways. Exclude the name if no copy is needed."
+            ),
+        )
+    if role == "active" and summary.get("unwatched") and not state["unreadable"]:
+        yield Alarm(
+            f"files_unwatched_{tree.name}",
+            "warning",
+            Sentence(
+                "Parts of directory %(name)s cannot be watched, so their changes are copied late.", name=tree.name
+            ),
+            Sentence("Raise the sysctl fs.inotify.max_user_watches."),
+        )
+    if state["state"] == "undeclared":
+        yield Alarm(
+            f"files_undeclared_{tree.name}",
+            "warning",
+            Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
+            Sentence("Give both gateways the same firmware and configuration."),
+        )
+
+
+def _skipped(summary: dict[str, Any], details: Details | None) -> list[str]:
+    """Return paths that lead to data here, and would not after a failover."""
+    links = [link for link in summary.get("links", ()) if details and link not in details.links]
+    return [*summary.get("unprotected", ()), *links]

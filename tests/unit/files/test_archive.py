@@ -1,0 +1,134 @@
+"""Whatever exists on the passive gateway only is archived before a pass displaces it. Replicas are not."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.files import archive
+from flask_hsmx_cluster.files.config import HOLDING
+from flask_hsmx_cluster.files.manifest import Manifest
+from flask_hsmx_cluster.files.state_files import MAX_ASIDES
+
+from .test_puller import NAME, RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+
+
+@pytest.fixture
+def gateway(tmp_path: Path) -> Iterator[Gateway]:
+    """A passive gateway after its first pass."""
+    gateway = Gateway(tmp_path)
+    for name in ("page", *map(str, range(10))):
+        (gateway.there / name).write_text("old")
+    gateway.pull()
+    yield gateway
+    gateway.become_active()
+
+
+@pytest.fixture
+def two_disks(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_paths: Any) -> None:
+        raise OSError(errno.EXDEV, "Invalid cross-device link")
+
+    monkeypatch.setattr(os, "rename", refuse)
+
+
+def write_unnoticed(path: Path) -> None:
+    status = path.stat()
+    path.write_text("own")
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def replace_by_directory(path: Path) -> None:
+    path.unlink()
+    path.mkdir()
+    (path / "inside").write_text("theirs")
+
+
+LOCAL_CHANGES: dict[str, Callable[[Path], object]] = {
+    "written": lambda path: path.write_text("own"),
+    "with its old size and time": write_unnoticed,
+}
+PEER_CHANGES: dict[str, Callable[[Path], object]] = {
+    "written": lambda path: path.write_text("theirs"),
+    "deleted": Path.unlink,
+    "now a directory": replace_by_directory,
+}
+
+
+@pytest.mark.parametrize("peer_change", PEER_CHANGES)
+@pytest.mark.parametrize("local_change", LOCAL_CHANGES)
+def test_a_file_changed_while_passive_is_archived(gateway: Gateway, local_change: str, peer_change: str) -> None:
+    LOCAL_CHANGES[local_change](gateway.here / "page")
+    PEER_CHANGES[peer_change](gateway.there / "page")
+    assert gateway.pull().aside
+    assert gateway.asides() == [{"page": "own"}]
+
+
+def test_a_named_file_is_archived_too(gateway: Gateway) -> None:
+    write_unnoticed(gateway.here / "page")
+    gateway.pull("page")
+    assert gateway.asides() == [{"page": "own"}]
+
+
+def test_replicas_are_not_archived(gateway: Gateway) -> None:
+    (gateway.there / "page").write_text("named")
+    gateway.pull("page")
+    (gateway.there / "page").chmod(0o750)
+    gateway.pull()
+    (gateway.there / "page").write_text("in a full pass")
+    (gateway.there / "0").unlink()
+    assert not gateway.pull().aside
+    assert not (gateway.here / HOLDING).exists()
+
+
+def test_files_that_matched_the_peers_digest_are_not_archived(gateway: Gateway) -> None:
+    gateway.become_active()
+    gateway.become_passive()
+    manifest = Manifest(gateway.tree)
+    manifest.read()
+    gateway.puller.confirm(NAME, manifest.stamps())
+    (gateway.there / "page").write_text("newer")
+    assert not gateway.pull().aside
+
+
+@pytest.mark.usefixtures("two_disks")
+def test_a_link_that_a_directory_replaces_is_archived(gateway: Gateway) -> None:
+    (gateway.here / "uploads").symlink_to("/data/uploads")
+    (gateway.there / "uploads").mkdir()
+    assert os.readlink(Path(gateway.pull().aside, "uploads")) == "/data/uploads"
+
+
+def test_a_directory_that_a_file_replaces_is_archived(gateway: Gateway) -> None:
+    (gateway.here / "own" / "deeper").mkdir(parents=True)
+    (gateway.here / "own" / "deeper" / "file").write_text("own")
+    (gateway.there / "own").write_text("theirs")
+    assert Path(gateway.pull().aside, "own/deeper/file").read_text() == "own"
+
+
+@pytest.mark.usefixtures("two_disks")
+def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_does(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (gateway.here / "page").write_text("own")
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr(archive, "has_space", lambda _size, _free: False)
+        assert gateway.pull("page").aside == str(gateway.here / HOLDING)
+    assert [path.read_text() for path in (gateway.here / HOLDING).rglob("page")] == ["own"]
+    gateway.pull()
+    assert gateway.asides() == [{"page": "own"}]
+
+
+def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> None:
+    for number in range(MAX_ASIDES + 2):
+        (gateway.here / "page").write_text(f"own {number}")
+        gateway.pull("page")
+    (versions,) = gateway.asides()
+    assert len(versions) == archive.MAX_VERSIONS
+    assert {"own 0", f"own {MAX_ASIDES + 1}"} <= set(versions.values())

@@ -1,0 +1,92 @@
+"""A copy is executable and open to others as its original is, and stays usable for its group."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.files.config import Tree
+from flask_hsmx_cluster.files.manifest import Manifest, Summary
+from flask_hsmx_cluster.files.modes import apply_mode
+
+from .test_puller import RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+
+
+@pytest.fixture
+def gateway(tmp_path: Path) -> Iterator[Gateway]:
+    gateway = Gateway(tmp_path)
+    (gateway.there / "süb").mkdir()
+    (gateway.there / "süb" / "file").write_text("x")
+    gateway.pull()
+    yield gateway
+    gateway.become_active()
+
+
+def mode(path: Path) -> int:
+    return path.stat().st_mode & 0o7777
+
+
+def summary(root: Path) -> Summary:
+    manifest = Manifest(Tree("a", str(root)))
+    manifest.read()
+    return manifest.summary()
+
+
+@pytest.mark.parametrize(
+    ("name", "original", "copy"),
+    [
+        ("süb/file", 0o640, 0o660),
+        ("süb/file", 0o755, 0o775),
+        ("süb/file", 0o6707, 0o775),
+        ("süb", 0o750, 0o770),
+        ("süb", 0o711, 0o771),
+    ],
+)
+def test_a_changed_mode_arrives(gateway: Gateway, name: str, original: int, copy: int) -> None:
+    (gateway.there / name).chmod(original)
+    assert summary(gateway.there).digest == summary(gateway.here).digest, "as former versions compute it"
+    assert summary(gateway.there).modes != summary(gateway.here).modes
+    gateway.pull()
+    assert mode(gateway.here / name) == copy
+    assert summary(gateway.there).modes == summary(gateway.here).modes
+
+
+def test_a_copy_that_was_closed_to_its_group_is_opened_again(gateway: Gateway) -> None:
+    (gateway.here / "süb" / "file").chmod(0o604)
+    gateway.pull()
+    assert mode(gateway.here / "süb" / "file") == 0o664
+
+
+def test_entries_of_another_user_are_made_anew(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    chmod = os.chmod
+
+    def refuse_existing(path: Any, bits: int, **options: Any) -> None:
+        if str(path).startswith("/proc/self/fd/"):
+            raise PermissionError
+        chmod(path, bits, **options)
+
+    (gateway.here / "süb" / "own.pem").write_text("never copied")
+    (gateway.here / "süb").chmod(0o770)
+    (gateway.there / "süb" / "file").chmod(0o750)
+    monkeypatch.setattr(os, "chmod", refuse_existing)
+    result = gateway.pull()
+    assert (result.partly, result.aside, result.files) == ("", "", 0)
+    assert [mode(gateway.here / name) for name in ("süb", "süb/file")] == [0o775, 0o770]
+    assert sorted(os.listdir(gateway.here / "süb")) == ["file", "own.pem"]
+
+
+def test_no_mode_is_set_through_a_link(tmp_path: Path) -> None:
+    (tmp_path / "private").mkdir()
+    (tmp_path / "private" / "file").touch(mode=0o600)
+    (tmp_path / "directory").symlink_to("private")
+    (tmp_path / "file").symlink_to("private/file")
+    assert not apply_mode(str(tmp_path), b"file", 0o100664)
+    with pytest.raises(NotADirectoryError):
+        apply_mode(str(tmp_path), b"directory/file", 0o100664)
+    assert mode(tmp_path / "private" / "file") == 0o600

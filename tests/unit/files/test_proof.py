@@ -1,0 +1,73 @@
+"""A directory is proven by what was compared and pulled, and by nothing else."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from flask_hsmx_cluster.files.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, Evidence
+
+EQUAL = Comparison(at=100.0, equal=True, pulled_at=95.0, complete=True)
+LATER = 101.0 + MAX_LAG_S
+
+
+def evidence_of(comparison: Comparison) -> Evidence:
+    evidence = Evidence("portal")
+    evidence.record_comparison(comparison, comparison.at)
+    return evidence
+
+
+def test_nothing_is_proven_before_a_comparison() -> None:
+    proof = Evidence("portal").proof(100.0)
+    assert (proof.key, proof.holds, proof.observed_at) == ("files_portal", False, None)
+
+
+def test_the_proof_is_as_old_as_the_last_pass() -> None:
+    evidence = evidence_of(EQUAL)
+    assert (evidence.proof(LATER).holds, evidence.proof(LATER).observed_at) == (True, 95.0)
+    assert not evidence.needs_probe(LATER)
+    assert evidence.needs_probe(96.0 + PROBE_AGE_S)
+
+
+@pytest.mark.parametrize(
+    "comparison",
+    [
+        replace(EQUAL, pulled_at=None),
+        replace(EQUAL, fault="The port is closed."),
+        replace(EQUAL, unreadable=True),
+        replace(EQUAL, equal=False),
+    ],
+    ids=["never pulled", "cannot pull", "unreadable", "different"],
+)
+def test_the_proof_fails(comparison: Comparison) -> None:
+    assert not evidence_of(comparison).proof(LATER).holds
+
+
+def test_a_change_must_arrive_soon() -> None:
+    evidence = evidence_of(EQUAL)
+    evidence.record_change(100.5)
+    evidence.record_comparison(EQUAL, began_at=100.4)
+    assert evidence.proof(101.0).holds
+    assert not evidence.proof(LATER).holds
+
+
+@pytest.mark.parametrize(
+    ("complete", "arrives", "holds"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+def test_a_busy_directory_is_proven_while_its_changes_arrive(complete: bool, arrives: bool, holds: bool) -> None:
+    evidence = evidence_of(EQUAL)
+    for now in range(101, 160):
+        evidence.record_change(now)
+        evidence.record_comparison(Comparison(now, pulled_at=now - 1 if arrives else 95.0, complete=complete), now)
+    assert evidence.proof(160.0).holds is holds
+    assert evidence.claim_full_pass(160.0), "it finds what no report has named"
+
+
+def test_failed_passes_are_repeated_ever_more_slowly() -> None:
+    evidence = evidence_of(replace(EQUAL, complete=False))
+    assert [now for now in range(100, 140) if evidence.claim_full_pass(now)] == [100, 101, 102, 104, 108, 116, 126, 136]
+
+
+def test_a_directory_that_an_upgrade_adds_blocks_no_failover() -> None:
+    assert evidence_of(Comparison(100.0, declared=False)).proof(LATER).holds
