@@ -144,12 +144,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
             return False
         try:
-            own = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
+            keys = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
         except FilesDown:
             self._worker.stop()  # it hangs; the next set-up starts it
             raise
-        if own != self._own:  # a lost key was replaced
-            self._own = own
+        if keys != self._own:  # a lost key was replaced
+            self._own = keys
             self._facts_at = float("-inf")
         if former is None or former["role"] != role:
             self._evidence = self._no_evidence()

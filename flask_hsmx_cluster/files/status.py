@@ -105,8 +105,10 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
     progress = seen.shown.get("progress") or {}
     passive = role == "passive"
     error, remedy = result.get("error", ""), result.get("remedy", "")
+    recovers = bool(progress.get("of_files"))  # a mere retry must not end the alarm
     if not error and result.get("partly") and not seen.is_alike(name):
         error, remedy = result["partly"], ACCESS_REMEDY
+        recovers = False
     if here is None:
         state = "waiting"
     elif not here["digest"]:
@@ -117,7 +119,7 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
         state = "waiting"
     elif name not in seen.there:
         state = "undeclared"
-    elif passive and progress.get("tree") == name:
+    elif passive and progress.get("tree") == name and (recovers or not error):
         state = "copying"
     elif passive and result.get("asks"):
         state = "asks"

@@ -139,13 +139,16 @@ class ConntrackMonitor(Manager):
             or not (runs or conntrack_setup(self._cluster))
         ):
             return []
-        if runs and not self._there.runs and boot_time_s() - self._reported_at < BELIEVED_S:
+        now = boot_time_s()
+        if runs and not self._there.runs and now - self._reported_at < BELIEVED_S:
             return []  # a fault of the active gateway, which has an alarm
+        if runs and now - self._refused_at < REFUSED_S + 2 * LOOK_INTERVAL_S:
+            return []  # an older version cannot say whether its conntrackd runs, and its upgrade needs a failover
         heard_at = shown.get("heard_at")
         holds = False
         if not runs:
             text = Sentence("conntrackd is not running on the passive gateway.")
-        elif heard_at is None or boot_time_s() - heard_at > MAX_MESSAGE_AGE_S:
+        elif heard_at is None or now - heard_at > MAX_MESSAGE_AGE_S:
             text = Sentence("conntrackd's messages do not reach the passive gateway.")
         else:
             holds = True

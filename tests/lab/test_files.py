@@ -149,17 +149,15 @@ def test_what_never_leaves_a_gateway_and_what_is_dangerous(lab: Lab) -> None:
 
 def test_a_closed_port_is_an_alarm_until_the_change_has_arrived(lab: Lab) -> None:
     wait_alike(lab)
-    rules = (
-        "table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject with tcp reset; }; }"
-    )
+    rules = "table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject; }; }"
     lab.a.namespace.run("nft", "-f", "-", stdin=rules)
     try:
         put(tree(lab.a) / "page0.html", b"the new prices")
         wait_until(lambda: "files_failed_portal" in alarms(lab.b), lambda: why(lab))
     finally:
         lab.a.namespace.run("nft", "delete table ip closed")
+    wait_until(lambda: (tree(lab.b) / "page0.html").read_bytes() == b"the new prices", lambda: why(lab))
     wait_until(lambda: "files_failed_portal" not in alarms(lab.b), lambda: why(lab))
-    assert (tree(lab.b) / "page0.html").read_bytes() == b"the new prices"
 
 
 def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:

@@ -357,6 +357,9 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     assert state() == "behind" and seen.unlike_since("a") == 2.0
     seen.shown["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
     assert state() == "failed", "what stands in the way is said"
+    seen.shown["progress"] = {"tree": "a", "of_files": 0}
+    assert state() == "failed", "also during a retry"
+    del seen.shown["progress"]
     seen.compared({"a": True}, 3.0, "today")
     assert state() == "synchronised"
     seen.compared({"a": False}, 4.0, "today")
