@@ -71,7 +71,8 @@ def items(lines: Iterable[str]) -> Iterator[Item]:
         if b"\0" in path or {b"", b".", b".."} & set(path.split(b"/")):
             continue
         mode = sum(0o400 >> place for place, letter in enumerate(permissions) if letter not in "-ST")
-        mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
+        if update != "*":
+            mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
         yield Item(update, path, name.endswith("/"), int(size), mode)
 
 
