@@ -220,4 +220,4 @@ MANY = "9" * 5000
 
 @pytest.mark.parametrize("line", [f"recv {MANY} x", f"{MANY} 50% 1MB/s 0:00:01 (xfr#{MANY}, to-chk=0/1)"])
 def test_a_number_without_end_in_what_rsync_says_is_none(line: str) -> None:
-    assert dry_run.planned([line]) == dry_run.DryRun() and dry_run.progress(line) is None
+    assert dry_run.planned(dry_run.items([line])) == dry_run.DryRun() and dry_run.progress(line) is None
