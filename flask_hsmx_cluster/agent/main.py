@@ -32,8 +32,8 @@ from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
 from ..settings import trial
-from . import readiness, state_disk
 from ..uplink.tracer import Tracer
+from . import readiness, state_disk
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
