@@ -27,7 +27,8 @@ class DatabaseState:
     def __init__(self, core: Core) -> None:
         self.core = core
         self.writable = False
-        self.synchronous = False  #: as the database last reported
+        self.synchronous = False  #: a commit was seen waiting for the peer
+        self._may_wait = False  #: the database was told to make commits wait
         self.degraded_since = core.start.degraded_since  #: when commits stopped waiting for the peer, or None
         self.caught_up = False  #: the peer had all writes a moment ago
         self._lost_since: float | None = None
@@ -38,7 +39,7 @@ class DatabaseState:
 
     def deadline(self) -> float:
         """Return when commits stop waiting for the peer, s."""
-        waits = self.synchronous and self._asked is not False and self.core.arbiter.settled()
+        waits = self._may_wait and self._asked is not False and self.core.arbiter.settled()
         if waits and self.core.peer_at is not None:
             silent_at = NEVER if self._agent_restarts() else self.core.peer_at + self._lost_after_s()
             return min(silent_at, self._consent_until)
@@ -53,7 +54,7 @@ class DatabaseState:
 
     def step(self) -> None:
         core = self.core
-        silent = self.synchronous and core.peer_at is not None and core.now - core.peer_at >= self._lost_after_s()
+        silent = self._may_wait and core.peer_at is not None and core.now - core.peer_at >= self._lost_after_s()
         if silent and not self._agent_restarts():
             self._degrade(core.silence_words())
         self.go_on_alone()
@@ -69,7 +70,7 @@ class DatabaseState:
             self._asked, self._refused = None, False
         if not core.plan.synchronous:
             core.behind = core.behind and not event.caught_up
-            if self.synchronous or not self._released:  # a previous agent's setting may be in force
+            if self._may_wait or not self._released:  # a previous agent's setting may be in force
                 self._set(False)
             return
         if event.caught_up:
@@ -80,7 +81,7 @@ class DatabaseState:
         else:
             if self._lost_since is None:
                 self._lost_since = core.now
-            if self.synchronous and core.now - self._lost_since >= DEGRADE_AFTER_S:
+            if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S:
                 self._degrade(
                     Sentence("its database is too slow")
                     if event.streaming
@@ -92,35 +93,46 @@ class DatabaseState:
         return self.synchronous and self.degraded_since is None
 
     def synchronous_set(self, on: bool | None) -> None:
-        """Record the database's new commit mode; None if it refused the change."""
-        core = self.core
+        """Record the commit mode that the database now keeps; None if it refused the change."""
         if on is None:
             self._refused = True
             return
-        self._asked, self._released = None, not on
-        if on == self.synchronous and self.confirms() == on:
+        if self._asked in (on, None):  # else a later request is under way
+            self._asked = None
+        self._released = not on
+        self._may_wait = on or self._asked is True
+        self.synchronous &= on
+
+    def commit_seen(self, waited: bool) -> None:
+        """Call commits synchronous only while they are seen to wait."""
+        core = self.core
+        if not self._may_wait or self._asked is False:
             return
-        self.synchronous = on
-        if on:
-            since, self.degraded_since = self.degraded_since, None
-            core.note(
-                "synchronous",
-                "info",
-                Sentence("Every write is confirmed by both gateways"),
-                ()
-                if since is None
-                else (
-                    Sentence(
-                        "writes were confirmed by this gateway only for %(seconds)s s",
-                        seconds=f"{core.now - since:.0f}",
-                    ),
-                ),
-            )
+        if not waited:
+            if self.synchronous:
+                self.synchronous = False
+                self._announce_degraded(Sentence("PostgreSQL does not make commits wait"))
+            return
+        if self.confirms() or self._consent_until != NEVER:
+            return
+        self.synchronous = True
+        since, self.degraded_since = self.degraded_since, None
+        details: tuple[str, ...] = ()
+        if since is not None:
+            seconds = f"{core.now - since:.0f}"
+            details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
+        core.note("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
 
     def _degrade(self, why: str) -> None:
-        core = self.core
         if self._asked is False:
             return
+        self._announce_degraded(why)
+        if self._consent_until == NEVER:
+            self._consent_until = self.core.now + MAX_CONSENT_S
+        self.go_on_alone()
+
+    def _announce_degraded(self, why: str) -> None:
+        core = self.core
         if self.degraded_since is None:
             self.degraded_since = core.now
             core.note(
@@ -130,9 +142,6 @@ class DatabaseState:
                 (Sentence("term %(term)s", term=core.term), Sentence("new writes are stored on this gateway only")),
             )
             core.send(MessageType.BEAT)
-        if self._consent_until == NEVER:
-            self._consent_until = core.now + MAX_CONSENT_S
-        self.go_on_alone()
 
     def go_on_alone(self) -> None:
         """Commit asynchronously once the peer knows of it or is unreachable (hard case ``degraded``)."""
@@ -147,17 +156,18 @@ class DatabaseState:
     def _set(self, on: bool) -> None:
         if self._asked is not on:
             self._asked, self._asked_at = on, self.core.now
+            self._may_wait |= on
             self.core.do(SetSynchronous(on))
 
     def forget_peer(self) -> None:
         """Stop waiting for a peer that has left the cluster."""
         self._lost_since, self.degraded_since, self._consent_until = None, None, NEVER
-        if self.synchronous:
+        if self._may_wait:
             self._set(False)
 
     def reset(self) -> None:
         """Forget the state of the term that has ended."""
-        self.writable = self.synchronous = self.caught_up = False
+        self.writable = self.synchronous = self._may_wait = self.caught_up = False
         self.degraded_since = self._lost_since = self._asked = None
         self._consent_until = NEVER
         self._refused = self._released = False

@@ -90,7 +90,10 @@ class DatabaseClient:
 
     def receive(self) -> list[events.Event] | None:
         """Return the answers as events; None when the replicator has gone."""
-        return understood(self._link, self._events)
+        received = understood(self._link, self._events)
+        if received is None:
+            self._mode_known = False  # the next replicator keeps the mode that it finds
+        return received
 
     def _send(self, verb: str, **arguments: Any) -> bool:
         return self._link is not None and self._link.send(verb, **arguments)
@@ -99,6 +102,8 @@ class DatabaseClient:
         if message.get("event") == "follower":
             self.follower = message
             return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
+        if message.get("event") == "commit":
+            return [events.CommitSeen(message["waited"] is True)] if self._granted == self._term else []
         ok, result = bool(message["ok"]), message.get("result") or {}
         text = "" if ok else str(message["error"]["message"])
         self._log_result(str(message["verb"]), text)

@@ -165,17 +165,16 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
     try:
         path, old = _hba(connection)
         block, rest = _split(old)
-        lines = [_BEGIN, *(rule.line().encode() for rule in rules), _END]
-        new = b"\n".join(lines) + b"\n" + rest
+        new = _block(rules) + rest
         changed = new != old
         if changed:
-            if not block and (wrong := _error(connection)):
+            if not block and (wrong := hba_error(connection)):
                 raise RequestRefused(
                     Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
                     Sentence("Correct the file and try again."),
                 )
             write_file(connection, path, new)
-        if wrong := _error(connection) or _difference(connection, rules):
+        if wrong := hba_error(connection) or _difference(connection, rules):
             if changed:
                 write_file(connection, path, old)
             raise DatabaseFailure(
@@ -187,6 +186,20 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
     finally:
         if not connection.closed:
             connection.execute("SELECT pg_advisory_unlock(%s)", (_LOCK,))
+
+
+def restore_access(connection: Connection, allowed: Sequence[Address]) -> bool:
+    """Put the block back at the head of the file if somebody has changed that; return whether that was needed."""
+    path, old = _hba(connection)
+    wanted = _block(_rules(checked_database(connection.info.dbname), allowed))
+    if old.startswith(wanted):
+        return False
+    block = re.search(rb"^%s\n.*?^%s\n" % (re.escape(_BEGIN), re.escape(_END)), old, re.MULTILINE | re.DOTALL)
+    if block:  # it concerns only our roles, so other rules may follow it instead
+        others = [line for line in block[0].splitlines(keepends=True) if b"hsmx_cluster" not in line]
+        write_file(connection, path, b"".join([wanted, old[: block.start()], *others, old[block.end() :]]))
+    write_access(connection, allowed)
+    return True
 
 
 def remove_access(connection: Connection) -> bool:
@@ -212,6 +225,10 @@ def _rules(database: str, allowed: Sequence[Address]) -> Iterator[_Rule]:
     for role in (AGENT_ROLE, PEER_ROLE, APPLY_ROLE):
         yield _Rule("local", every, role, "", "reject")
         yield _Rule("host", every, role, "all", "reject")
+
+
+def _block(rules: Iterable[_Rule]) -> bytes:
+    return b"\n".join([_BEGIN, *(rule.line().encode() for rule in rules), _END, b""])
 
 
 def _hba(connection: Connection) -> tuple[str, bytes]:
@@ -241,7 +258,8 @@ def _split(content: bytes) -> tuple[list[bytes], bytes]:
     return lines[begins[0] : ends[0] + 1], b"\n".join(lines[ends[0] + 1 :])
 
 
-def _error(connection: Connection) -> str:
+def hba_error(connection: Connection) -> str:
+    """Return the first error in ``pg_hba.conf``; "" if there is none."""
     with failures(Sentence("pg_hba.conf cannot be checked")):
         row = connection.execute(
             "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"

@@ -24,7 +24,8 @@ from .config import ReplicatorConfig
 from .connections import Connection, failures, fetch_one
 from .names import FOLLOWS, SUBSCRIPTION, WAITS
 
-_NAME = """SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1"""
+_NAMES = b"""SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names'
+    ORDER BY seqno DESC LIMIT 1), ''), current_setting('synchronous_standby_names')"""
 log = logging.getLogger(__name__)
 #: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
 LOOK_INTERVAL_S = 0.05
@@ -48,7 +49,8 @@ SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_inser
            ELSE %s::pg_lsn <= s.confirmed_flush_lsn END,
        (SELECT joined_system FROM hsmx_cluster.node),
        (pg_current_wal_lsn() - '0/0')::bigint,
-       CASE current_setting('synchronous_standby_names') WHEN '' THEN (r.replay_lsn - '0/0')::bigint END
+       CASE current_setting('synchronous_standby_names') WHEN '' THEN (r.replay_lsn - '0/0')::bigint END,
+       current_setting('synchronous_standby_names')
 FROM pg_replication_slots s LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
 WHERE s.slot_name = %s
 """
@@ -71,21 +73,30 @@ class Follower:
     wal_status: str
 
 
+def names(connection: Connection) -> tuple[str, str]:
+    """Return the synchronous name in the configuration files, and the one in force in this session."""
+    [(configured, in_force)] = connection.execute(_NAMES, prepare=True).fetchall()
+    return configured, in_force
+
+
 def name(connection: Connection) -> str:
     """Return the synchronous name that was set last, "" for asynchronous commits.
 
     Read from the file: for some milliseconds after it was set, a session still shows the one before.
     """
-    row = connection.execute(_NAME, prepare=True).fetchone()
-    return (row[0] or "") if row else ""
+    return names(connection)[0]
 
 
 def set_name(connection: Connection, standby: str) -> None:
-    """Set the synchronous name; "" releases every commit that waits. In force within some 6 ms (17 at most)."""
-    if standby == name(connection):
+    """Set the synchronous name; "" releases every commit that waits.
+
+    It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.
+    """
+    configured, in_force = names(connection)
+    if configured == in_force == standby:
         return
-    value = sql.Literal(standby)
-    connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(value))
+    if configured != standby or not configured:  # a syntax error hides the configured name
+        connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(sql.Literal(standby)))
     connection.execute(b"SELECT pg_reload_conf()")
     if standby == SUBSCRIPTION:
         connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's FlushControl listens
@@ -270,9 +281,16 @@ class FollowerMonitor:
 
     :param connection: returns the present thread's connection to this gateway's database.
     :param setup: returns the set-up.
+    :param notice_name: told the synchronous name in force.
     """
 
-    def __init__(self, connection: Callable[[], Connection], setup: Callable[[], ReplicatorConfig]) -> None:
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        setup: Callable[[], ReplicatorConfig],
+        notice_name: Callable[[str], None],
+    ) -> None:
+        self._notice_name = notice_name
         self._connection, self._setup = connection, setup
         self._seen_lsn = "0/0"
         self._throttle = WriteThrottle()
@@ -291,7 +309,9 @@ class FollowerMonitor:
         row = connection.execute(
             _FOLLOWER_QUERY, (self._seen_lsn, FOLLOWS, self._seen_lsn, slot), prepare=True
         ).fetchone()
-        seen_lsn, follows, joined, written, applied = row or ("0/0", False, None, 0, None)
+        seen_lsn, follows, joined, written, applied, standby = row or ("0/0", False, None, 0, None, "")
+        if row:
+            self._notice_name(standby)
         # Commits may wait only once the peer's initial copy is recorded here. Otherwise this gateway would be
         # overwritten after a crash, and its unreplicated writes would not be quarantined.
         caught_up = bool(found.streaming and follows and joined)

@@ -270,9 +270,10 @@ BEGIN
 END
 $$;
 """
-_ALTERED: Final = rb"""
-CREATE TRIGGER altered AFTER INSERT ON hsmx_cluster.sequence_position FOR EACH ROW WHEN (starts_with(NEW.name, E'\n'))
-    EXECUTE FUNCTION hsmx_cluster.on_altered();
+_ALTERED_ENABLED: Final = "SELECT tgenabled = 'R' FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"
+_ALTERED: Final = r"""
+CREATE OR REPLACE TRIGGER altered AFTER INSERT ON hsmx_cluster.sequence_position
+    FOR EACH ROW WHEN (starts_with(NEW.name, E'\n')) EXECUTE FUNCTION hsmx_cluster.on_altered();
 ALTER TABLE hsmx_cluster.sequence_position ENABLE REPLICA TRIGGER altered
 """
 _TRIGGERS: Final = {
@@ -295,11 +296,21 @@ def declare(connection: Connection, scope: Scope) -> None:
 def install(connection: Connection) -> None:
     """Create or update the event triggers. They are dropped with the cluster's schema."""
     connection.execute(_FUNCTIONS.encode())
-    if not fetch_one(connection, "SELECT 1 FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"):
-        connection.execute(_ALTERED)
-    present = {name for (name,) in connection.execute("SELECT evtname FROM pg_event_trigger")}
+    restore(connection)
+
+
+def restore(connection: Connection) -> bool:
+    """Create or enable the triggers; return whether one was missing or disabled."""
+    statements = []
+    enabled = dict(connection.execute("SELECT evtname, evtenabled IN ('O', 'A') FROM pg_event_trigger").fetchall())
+    if not fetch_one(connection, _ALTERED_ENABLED):
+        statements.append(_ALTERED)
     for function, event in _TRIGGERS.items():
-        if (name := f"hsmx_cluster_{function}") not in present:
-            connection.execute(
-                f"CREATE EVENT TRIGGER {name} ON {event} EXECUTE FUNCTION hsmx_cluster.{function}()".encode()
-            )
+        name = f"hsmx_cluster_{function}"
+        if name not in enabled:
+            statements.append(f"CREATE EVENT TRIGGER {name} ON {event} EXECUTE FUNCTION hsmx_cluster.{function}()")
+        elif not enabled[name]:
+            statements.append(f"ALTER EVENT TRIGGER {name} ENABLE")
+    for statement in statements:
+        connection.execute(statement.encode())
+    return bool(statements)

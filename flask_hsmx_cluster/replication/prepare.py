@@ -7,6 +7,7 @@ import json
 import secrets
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -64,6 +65,8 @@ from .requirements import (
 #: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
 ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
 _AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
+#: Versions 0.1 and 0.2 turned this on without need. It makes PostgreSQL 18 log each row that replication changes.
+COMMIT_TIMESTAMPS = "track_commit_timestamp"
 #: Timeout of a configuration reload.
 RELOAD_TIMEOUT_S = 5.0
 # Role attributes. The agent's are explained in docs/database.md.
@@ -115,7 +118,8 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
         raise ChecksFailed(findings)
     changes: list[Change] = []
     certificate = _certificate(connection, changes)
-    restart = _settings(connection, addresses, changes)
+    reverted = _revert_commit_timestamps(connection, changes)
+    restart = _settings(connection, addresses, changes) or reverted
     make_roles(connection, changes)
     if write_access(connection, present_access(connection) or ()):
         changes.append(
@@ -130,11 +134,13 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
 
 
 def bring_up_to_date(connection: Connection) -> None:
-    """Update an older version's preparation. No restart is needed."""
+    """Update an older version's preparation. Replication needs no restart for that."""
     make_roles(connection, [])
-    if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
-        _change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
-        connection.execute("SELECT pg_reload_conf()")
+    with suppress(DatabaseFailure):  # the audit names a server that refuses ALTER SYSTEM
+        _revert_commit_timestamps(connection, [])
+        if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
+            change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
+            reload_configuration(connection)
 
 
 # ---- certificate ----
@@ -163,10 +169,10 @@ def renew_secrets(connection: Connection, path: Path) -> None:
     certificate, key = new_certificate()
     with failures(Sentence("The database's certificate cannot be renewed")):
         # The server would not start with a mismatched pair. While running, it keeps the old certificate.
-        _change_settings(connection, {"ssl": "off"})
+        change_settings(connection, {"ssl": "off"})
         write_file(connection, data_file(connection, SERVER_KEY), key)
         write_file(connection, data_file(connection, SERVER_CERTIFICATE), certificate)
-        _change_settings(connection, {"ssl": "on"})
+        change_settings(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
     with connection.transaction():  # keeps the old password if the disk is full
@@ -210,7 +216,7 @@ def _belong_together(certificate: bytes, key: bytes) -> bool:
 # ---- settings ----
 
 
-def _change_settings(connection: Connection, values: Mapping[str, str]) -> None:
+def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
     """Change settings with ``ALTER SYSTEM``, recording their original values first."""
     present, former = _auto_conf(connection), _load_originals(connection)
     _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
@@ -242,6 +248,20 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
     return changed
 
 
+def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> bool:
+    """Restore :data:`COMMIT_TIMESTAMPS` if an older version turned it on; return whether it did."""
+    if _auto_conf(connection).get(COMMIT_TIMESTAMPS) != "on":
+        return False
+    originals = _load_originals(connection)
+    if COMMIT_TIMESTAMPS not in originals:
+        return False
+    original = originals.pop(COMMIT_TIMESTAMPS)
+    _alter_system(connection, COMMIT_TIMESTAMPS, original)
+    _save_originals(connection, originals)  # from now on the setting is the host's
+    changes.append(Change(COMMIT_TIMESTAMPS, "on", original or "as in postgresql.conf", restart=True))
+    return True
+
+
 def _auto_conf(connection: Connection) -> dict[str, str]:
     with failures(Sentence("PostgreSQL's settings cannot be read")):
         return dict(connection.execute(_AUTO_CONF).fetchall())
@@ -255,7 +275,8 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
     if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
         return {}
     # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
-    released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
+    released = {setting.name: setting.value for setting in SETTINGS}
+    released |= {"wal_receiver_timeout": "3s", COMMIT_TIMESTAMPS: "on"}
     return {name: None for name, value in released.items() if present.get(name) == value}
 
 
@@ -280,9 +301,9 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     value, waiting = present["listen_addresses"]
     wanted = [listening(waiting or value, listen), *SETTINGS]
     wrong = [setting for setting in wanted if state(setting, present) == "wrong"]
-    _change_settings(connection, {setting.name: setting.value for setting in wrong})
+    change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
-    states = _reloaded(connection, wanted)
+    states = reload_until_applied(connection, wanted)
     if refused := [name for name, found in states.items() if found == "wrong"]:
         raise DatabaseFailure(
             Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
@@ -291,7 +312,7 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     return "waits" in states.values()
 
 
-def _reloaded(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
+def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
     """Reload the configuration, and return the state of each setting."""
     reload_configuration(connection)
     deadline = time.monotonic() + RELOAD_TIMEOUT_S

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakSet
 
+import psycopg
+
 from ..sentence import Sentence
 from . import commit_mode, subscriptions, write_fence
+from .commit_probe import COMMIT_PROBE
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .scope import Scope
@@ -48,8 +52,8 @@ AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
 _FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
 AND datname = current_database()"""
 _OBSTACLES = b"SELECT EXISTS (SELECT FROM hsmx_cluster.node WHERE copying), EXISTS (" + _FOLLOWING + b")"
-_WRITERS = b"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
-AND datname = current_database() AND pid <> pg_backend_pid()"""
+_WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
+AND datname = current_database() AND pid <> pg_backend_pid() AND application_name <> '{COMMIT_PROBE}'""".encode()
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
 RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
@@ -160,7 +164,6 @@ def warm_up(connection: Connection, sequences: Sequences) -> None:
             _warm.add(connection)
             connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[NOWHERE] * 4, 0))
             connection.execute(b"EXPLAIN " + write_fence.GRANT, (0, 0))
-            commit_mode.name(connection)
 
 
 def end_following(connection: Connection) -> None:
@@ -181,9 +184,17 @@ def _end(connection: Connection, sessions: bytes) -> None:
 
 
 def demote(connection: Connection, timeout_s: float) -> bool:
+    """Do :func:`end_writes`, and then let no commit wait any more."""
+    orderly = end_writes(connection, timeout_s)
+    with failures(Sentence("The database cannot be made read-only")):
+        commit_mode.set_name(connection, "")
+    return orderly
+
+
+def end_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
 
-    Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name is cleared only
+    Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name may be cleared only
     afterwards, because that reports success to waiting commits (hard case ``demotion``).
 
     :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
@@ -191,8 +202,9 @@ def demote(connection: Connection, timeout_s: float) -> bool:
     with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, timeout_s)
-        if commit_mode.name(connection) and not orderly:
-            commit_mode.set_name(connection, NOBODY)
+        if not orderly and commit_mode.name(connection):
+            with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
+                commit_mode.set_name(connection, NOBODY)
         deadline = time.monotonic() + MAX_END_S
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
@@ -201,7 +213,6 @@ def demote(connection: Connection, timeout_s: float) -> bool:
                     Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
                 )
             time.sleep(LOOK_INTERVAL_S)
-        commit_mode.set_name(connection, "")
         return orderly
 
 

@@ -30,9 +30,15 @@ _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 MAX_FINDINGS = 60
 #: A local socket accepts or refuses immediately.
 _MAX_CONNECT_S: Final = 0.2
+_KNOWN: Final = b"SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NOT NULL"
 _LISTEN_ADDRESSES: Final = b"""
 SELECT current_setting('listen_addresses'),
        (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
+"""
+_CONFIGURED: Final = b"""
+SELECT name, s.setting, f.setting FROM pg_settings s
+LEFT JOIN (SELECT DISTINCT ON (1) lower(name) AS name, setting FROM pg_file_settings ORDER BY 1, seqno DESC) f
+USING (name) WHERE name = ANY(%s)
 """
 _RESTART: Final = Sentence("Restart PostgreSQL, for example: systemctl restart postgresql")
 #: Why there is no socket, by the state of ``listen_addresses``.
@@ -113,7 +119,7 @@ SETTINGS = (
     # the default of 64 MB, 0.18 s with this).
     Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
     Setting("max_worker_processes", "24", _between(24), restart=True),
-    Setting("track_commit_timestamp", "on", _exactly("on"), restart=True),
+    Setting("event_triggers", "on", _exactly("on")),
     Setting("ssl_cert_file", SERVER_CERTIFICATE, _exactly(SERVER_CERTIFICATE)),
     Setting("ssl_key_file", SERVER_KEY, _exactly(SERVER_KEY)),
     Setting("ssl", "on", _exactly("on")),
@@ -138,15 +144,10 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
 
 
 def configured(connection: Connection) -> dict[str, tuple[str, str]]:
-    """Return each setting's effective value (in its base unit) and its value in the configuration files."""
+    """Return each required setting's effective value (in its base unit) and its value in the configuration files."""
+    names = ["listen_addresses", *(setting.name for setting in SETTINGS)]
     with failures(Sentence("PostgreSQL's settings cannot be read")):
-        return {
-            name: (value, waiting or "")
-            for name, value, waiting in connection.execute("""
-            SELECT s.name, s.setting,
-                   (SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1)
-            FROM pg_settings s""")
-        }
+        return {name: (value, waiting or "") for name, value, waiting in connection.execute(_CONFIGURED, (names,))}
 
 
 def state(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
@@ -184,7 +185,7 @@ def check(
     findings = list(check_server(connection))
     if findings:
         return findings
-    for look in (_settings, durability, _encoding, _roles, _access):
+    for look in (check_settings, durability, _encoding, _roles, _access):
         findings += look(connection)
     for address in listen:
         findings += _probe_tls(address, int(fetch_one(connection, "SHOW port")))
@@ -224,7 +225,8 @@ def check_server(connection: Connection) -> Iterator[Finding]:
             )
 
 
-def _settings(connection: Connection) -> Iterator[Finding]:
+def check_settings(connection: Connection) -> Iterator[Finding]:
+    """Yield the required settings that are not in force."""
     present = configured(connection)
     waiting = []
     for setting in SETTINGS:
@@ -313,7 +315,8 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
     :raises DatabaseFailure: it cannot be read.
     """
     with failures(Sentence("PostgreSQL's roles cannot be read")):
-        known = {name for (name,) in connection.execute("SELECT name FROM pg_settings")}
+        names = [name for settings in ROLE_SETTINGS.values() for name in settings]
+        known = {name for (name,) in connection.execute(_KNOWN, (names,))}
         present = connection.execute(
             "SELECT rolname, coalesce(rolconfig, '{}') FROM pg_roles WHERE rolname = ANY(%s) ORDER BY rolname",
             (list(ROLE_SETTINGS),),

@@ -26,7 +26,9 @@ from . import (
     timelines,
     write_fence,
 )
+from .audit import ServerAudit
 from .checks import Checking
+from .commit_control import CommitControl
 from .commit_mode import FlushControl, FollowerMonitor
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
@@ -74,7 +76,9 @@ class Replicator:
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
         self._stalls, self._stalled = ApplyStalls(), False
         self._read_only: list[Finding] = []  #: why the last promotion failed
-        self.watch = FollowerMonitor(self.connection, lambda: self.setup)
+        self.commits = CommitControl(self._open)
+        self.audit = ServerAudit(self._open, self._open_peer_as_follower)
+        self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
         self.verifying = Verifying()
         self._flush_control = FlushControl(
             self._open,
@@ -104,6 +108,7 @@ class Replicator:
 
         :param keep_lease: this gateway may be active: a lease that is still valid is kept. Else nobody may write.
         """
+        self.audit.suspend()
         self._setup = setup
         self._generation += 1
         self._forget_promoter()
@@ -117,7 +122,7 @@ class Replicator:
         self._declared = setup.scope
         setup = self._setup = replace(setup, scope=table_checks.present_scope(connection, setup.scope))
         if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
-            promotion.demote(connection, DEMOTE_TIMEOUT_S)
+            self._demote(connection, end_writes=True)
         subscriptions.publish(connection, setup.scope)
         access.grant_apply(connection)  # of tables and partitions that were made meanwhile, too
         for statement in mirror_trigger_sql(setup.scope):
@@ -129,6 +134,7 @@ class Replicator:
             self._admit(connection, setup.peer)
             subscriptions.make_slots(connection, setup.scope, setup.peer_id)
         self._sequences = Sequences(connection, setup.scope)
+        self.audit.resume(connection, setup, self._declared)
         return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
 
     def _forget_promoter(self) -> None:
@@ -162,7 +168,7 @@ class Replicator:
 
     def _part(self, connection: Connection) -> None:
         """Remove the former peer's subscriptions, slots and access."""
-        commit_mode.set_name(connection, "")
+        self.commits.request(connection, False)
         self._stop_following(connection)
         subscriptions.forget_subscriptions(connection)
         subscriptions.drop_all_slots(connection)
@@ -179,6 +185,8 @@ class Replicator:
 
     def stand_by(self, dsn: str, node_id: str) -> dict[str, Any]:
         """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
+        self.audit.suspend()
+        self.commits.suspend()
         with connect(dsn) as connection:
             if schema.node_id(connection) == node_id:
                 promotion.demote(connection, DEMOTE_TIMEOUT_S)
@@ -193,12 +201,16 @@ class Replicator:
 
         :param dsn: of the agent's role; this process may never have been configured.
         """
+        self.audit.suspend()
         with connect(dsn) as found:
             if schema.node_id(found) != node_id:
                 return {}
         self._setup = self._setup or ReplicatorConfig(dsn, node_id, None, Scope(()))
         connection = self.connection()
         self._part(connection)
+        self.commits.suspend()
+        with failures(Sentence("The commit mode cannot be set")):
+            commit_mode.set_name(connection, "")  # nobody ends waits from now on
         write_fence.disarm(connection)
         follow.repair(connection, self._open)
         with connection.transaction():
@@ -278,6 +290,10 @@ class Replicator:
         self._require_peer()
         return connect(self._peer_here, name)
 
+    def _open_peer_as_follower(self) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, "hsmx_cluster audit", replication="database")
+
     def _require_peer(self) -> None:
         if not self._peer_here:
             raise RequestRefused(
@@ -301,9 +317,9 @@ class Replicator:
         return {"term": term, "lsn": fork.lsn}
 
     def is_synchronous(self, term: int) -> dict[str, Any]:
-        """Return the commit mode. PostgreSQL parses its configuration for that, so a promotion does not wait for it."""
+        """Return whether commits are told to wait. A new replicator reads that from PostgreSQL's configuration."""
         with self._promoting:  # a new connection would take processor time from the first writes
-            return {"term": term, "synchronous": commit_mode.name(self._warm_connection()) == SUBSCRIPTION}
+            return {"term": term, "synchronous": self.commits.adopt(self._warm_connection())}
 
     def _warm_connection(self) -> Connection:
         return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
@@ -335,6 +351,7 @@ class Replicator:
         :param within_s: for all together.
         """
         until = time.monotonic() + within_s
+        self.commits.suspend()
         self._given_up = promotion.give_up(self.connection(), patience_s)
         if self._sequences is not None and not self._sequences.all_visible:
             self._sequences.now(self.connection()).tell(self.connection())
@@ -358,16 +375,20 @@ class Replicator:
 
     def demote(self) -> dict[str, Any]:
         """Fence writes to shared data."""
-        if self._given_up:
-            commit_mode.set_name(self.connection(), "")
-        else:
-            promotion.demote(self.connection(), DEMOTE_TIMEOUT_S)
+        self._demote(self.connection(), end_writes=not self._given_up)
         return {}
 
+    def _demote(self, connection: Connection, end_writes: bool) -> None:
+        if end_writes:
+            self.commits.suspend()
+            promotion.end_writes(connection, DEMOTE_TIMEOUT_S)
+        self.commits.request(connection, False)
+
     def set_synchronous(self, on: bool) -> dict[str, Any]:
+        """Request a commit mode. The event ``commit`` reports whether commits then wait."""
         if on:  # the peer must get this run's number before any synchronous write
             self._number()
-        commit_mode.set_name(self.connection(), SUBSCRIPTION if on else "")
+        self.commits.request(self.connection(), on)
         return {"on": on}
 
     def _number(self) -> None:
@@ -396,9 +417,7 @@ class Replicator:
         connection, setup = self.connection(), self.setup
         timelines.begin(connection)
         self._read_only = []
-        if fetch_one(
-            connection, "SELECT current_setting('synchronous_standby_names') <> '' AND NOT hsmx_cluster.writable()"
-        ):
+        if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None:
             self._sequences = self._sequences.now(connection)
@@ -471,16 +490,24 @@ class Replicator:
             row = connection.execute(
                 b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
                 b"current_setting('server_version'), pg_database_size(current_database()), "
-                b"current_setting('data_directory')"
+                b"current_setting('data_directory'), pg_conf_load_time()::text"
             ).fetchone()
         assert row is not None
         keys = ("writable", "synchronous_standby", "version", "size_bytes", "directory")
+        *values, reloaded_at = row
+        server = dict(zip(keys, values, strict=True))
+        self.commits.notice_name(server["synchronous_standby"])
+        self.audit.notice_reload(reloaded_at)
         following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
         streams = subscriptions.streams(connection)
         checked = self.checking.state()
-        urgent = [finding.as_dict() for finding in (*self._read_only, *not_listening(connection, self.setup.listen))]
+        listening = not_listening(connection, self.setup.listen)
+        findings = (*self._read_only, *listening, *self.audit.findings(), *self.commits.findings())
+        urgent = [finding.as_dict() for finding in findings]
         return {
-            **dict(zip(keys, row, strict=True)),
+            **server,
+            "commit": self.commits.observation(),
+            "audit": self.audit.observation(),
             "streams": [stream.__dict__ for stream in streams],
             "follows": self._follows(connection, streams) and not self._stalled,
             "following": following,
@@ -554,7 +581,16 @@ class ReplicationWorker:
         """Serve both sockets. Ends the process when the agent has closed one of them."""
         threading.Thread(target=self._serve, args=(self._patient,), name="patient", daemon=True).start()
         threading.Thread(target=self._watch, name="watch", daemon=True).start()
+        threading.Thread(target=self._control_commits, name="commit control", daemon=True).start()
+        threading.Thread(target=self._replicator.audit.run, name="audit", daemon=True).start()
         self._serve(self._prompt)
+
+    def _control_commits(self) -> None:
+        try:
+            self._replicator.commits.run(lambda waited: self._prompt.write({"event": "commit", "waited": waited}))
+        except Exception:
+            log.exception("The commit mode is no longer checked")
+            os._exit(1)  # the agent starts another replicator
 
     def _serve(self, line: AgentSocket) -> None:
         while (message := line.read()) is not None:

@@ -19,7 +19,7 @@ from . import table_checks
 from .catalog import Relation, SharedTable
 from .connections import Connection, failures, table
 from .names import SEQUENCE_TRIGGER
-from .schema import SERVER
+from .schema import COMMIT_CHECK, SERVER
 from .scope import Scope
 
 #: The trigger on every guarded table.
@@ -52,6 +52,8 @@ SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs'
 FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
 #: Tables that inherit from one that has no guard: a statement on that one fires no statement trigger of theirs.
 _HEIRS = b"SELECT inhrelid FROM pg_inherits WHERE inhparent <> ALL(%s::oid[])"
+_CHECKS_COMMITS = b"""SELECT FROM pg_trigger
+WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass AND tgname = 'at_commit' AND tgenabled IN ('O', 'A')"""
 _FOUND = b"""SELECT n.nspname::text, c.relname::text, t.tgname::text,
     CASE p.pronamespace WHEN to_regnamespace('hsmx_cluster') THEN p.proname::text ELSE '' END,
     CASE WHEN t.tgenabled IN ('O', 'A') AND t.tgqual IS NULL THEN t.tgtype::int ELSE 0 END,
@@ -155,6 +157,16 @@ def unprotected(connection: Connection, scope: Scope) -> list[str]:
     """Return the shared tables and partitions whose guard is missing or wrong."""
     found = set(_found(connection))
     return sorted({f"{guard.schema}.{guard.table}" for guard in _wanted(connection, scope) if guard not in found})
+
+
+def restore_commit_check(connection: Connection) -> bool:
+    """Recreate the trigger that checks the lease at commit, if it is missing or disabled; return whether it was."""
+    if connection.execute(_CHECKS_COMMITS).fetchone():
+        return False
+    with connection.transaction():
+        connection.execute("DROP TRIGGER IF EXISTS at_commit ON hsmx_cluster.commit_check")
+        connection.execute(COMMIT_CHECK.encode())
+    return True
 
 
 def disarm(connection: Connection) -> None:

@@ -49,6 +49,7 @@ class Database:
     term: int | None = None  #: the term for which it takes writes
     until_s: float = 0.0  #: boot time at which the right to write ends
     synchronous: bool = False
+    ignores_mode: bool = False  #: commits do not wait although they were told to
     shared: bool = False
     log: list[str] = field(default_factory=list)
     inbox: list[dict[str, Any]] = field(default_factory=list)
@@ -144,9 +145,21 @@ class Database:
     def _set_synchronous(self, on: bool) -> tuple[dict[str, Any], bool]:
         if not self.broken:
             self.synchronous = on
-            if not on:
+            if on:
+                self.machine.world.at(2 * self.delay_s, self._probe)
+            else:
                 self._free()
         return {"on": on}, not self.broken
+
+    def _probe(self) -> None:
+        """A test commit ends, if the other gateway confirms it. The agent asks again until one has."""
+        replication = self.machine.world.replication
+        if not self.synchronous or self.silent or self.broken:
+            return
+        if self.ignores_mode:
+            self.tells({"event": "commit", "waited": False})
+        elif replication is None or replication.follower_has_all(self):
+            self.tells({"event": "commit", "waited": True})
 
     def _free(self) -> None:
         replication = self.machine.world.replication
@@ -184,7 +197,7 @@ class Replication:
         self.writes += 1
         number = self.writes
         database.rows.add(number)
-        if database.synchronous:
+        if database.synchronous and not database.ignores_mode:
             database.waiting.append(number)
         else:
             self.acknowledge(number, both=False)

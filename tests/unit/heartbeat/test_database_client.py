@@ -87,6 +87,17 @@ def test_the_commit_mode_is_asked_with_each_renewal_until_it_is_known() -> None:
     assert link.sent == ["promote", "is_synchronous", "renew", "is_synchronous", "renew"]
 
 
+def test_a_test_commit_counts_only_while_the_term_may_write() -> None:
+    database, link = hand()
+    database.promote(FIRST, 2.0)
+    link.answer("promote", FIRST, {"term": 7})
+    link.answers.append({"event": "commit", "waited": True})
+    assert database.receive() == [events.DataPromoted(FIRST, True), events.CommitSeen(True)]
+    database.demote()
+    link.answers.append({"event": "commit", "waited": True})
+    assert database.receive() == []
+
+
 def test_a_right_is_kept_or_it_is_not() -> None:
     database, link = hand()
     database.keep(FIRST, 15.0)

@@ -1,0 +1,176 @@
+"""Finds changes to a prepared server. The cluster's own settings are put back, and the host's are named."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import psycopg
+from psycopg import sql
+
+from ..errors import Finding
+from ..sentence import Sentence
+from .access import checked_addresses, hba_error
+from .connections import Connection, data_file, fetch_one
+from .names import PUBLICATIONS
+from .prepare import change_settings, reload_until_applied
+from .requirements import (
+    PREPARE,
+    SERVER_CERTIFICATE,
+    SERVER_KEY,
+    SETTINGS,
+    Setting,
+    configured,
+    listening,
+    state,
+)
+
+#: A lower limit protects the host's disk, so it is not raised.
+_WAL_LIMIT: Final = "max_slot_wal_keep_size"
+# A valid value that waits for a restart is listed as an error too. Reading the files marks it in this session.
+_FILE_ERRORS: Final = b"""SELECT coalesce(sourcefile, current_setting('config_file')), coalesce(sourceline, 0),
+    name, error
+FROM pg_file_settings WHERE error NOT LIKE '%cannot be changed without restarting%' ORDER BY seqno"""
+_PENDING_RESTART: Final = "SELECT pending_restart FROM pg_settings WHERE lower(name) = lower(%s)"
+_DEFAULTS: Final = b"SELECT name, boot_val FROM pg_settings WHERE name = ANY(%s) AND source <> 'command line'"
+# For each role that writes shared tables, the most specific value counts: its own, the database's, the server's.
+_HINDERING_DEFAULTS: Final = b"""
+WITH harmful (name, pattern) AS (
+    VALUES ('default_transaction_read_only', '^(on|t|y|1)'), ('session_replication_role', '^replica')),
+given AS (
+    SELECT setrole AS role, (setrole <> 0)::int * 2 + (setdatabase <> 0)::int AS rank, 0 AS seqno,
+        split_part(entry, '=', 1) AS name, split_part(entry, '=', 2) AS setting
+    FROM pg_db_role_setting, unnest(setconfig) AS entry
+    WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+    UNION ALL SELECT 0::oid, -1, seqno, lower(name), setting FROM pg_file_settings),
+effective AS (
+    SELECT DISTINCT ON (r.oid, name) r.oid, rolname, rolsuper, name, setting, pattern
+    FROM given JOIN harmful USING (name) JOIN pg_roles r ON role IN (0, r.oid)
+    WHERE rolcanlogin AND NOT starts_with(rolname, 'hsmx_cluster_') ORDER BY r.oid, name, rank DESC, seqno DESC)
+SELECT rolname, name, setting FROM effective e WHERE setting ~* pattern AND EXISTS (
+    SELECT FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid
+    WHERE pubname = ANY(%s) AND relnamespace <> 'hsmx_cluster'::regnamespace
+        AND (relowner = e.oid OR NOT rolsuper AND has_table_privilege(e.oid, c.oid, 'INSERT, UPDATE, DELETE')))
+ORDER BY 1, 2"""
+_CLOSED: Final = "SELECT NOT datallowconn OR datconnlimit = 0 FROM pg_database WHERE datname = current_database()"
+
+
+def file_errors(connection: Connection) -> Iterator[Finding]:
+    """Yield the errors in the configuration files. With one, a reload may change nothing, and a restart fails."""
+    for path, line, name, error in connection.execute(_FILE_ERRORS).fetchall():
+        if not (name and fetch_one(connection, _PENDING_RESTART, name)):
+            yield _file_error(path, Sentence("line %(number)s: %(error)s", number=line, error=error))
+
+
+def access_errors(connection: Connection) -> Iterator[Finding]:
+    """Yield an error in ``pg_hba.conf``."""
+    if error := hba_error(connection):
+        yield _file_error(fetch_one(connection, "SHOW hba_file"), error)
+
+
+def _file_error(path: str, error: str) -> Finding:
+    return Finding(
+        "database_configuration",
+        Sentence(
+            "PostgreSQL cannot load %(path)s, and would not start again (%(error)s).",
+            path=path,
+            error=error,
+        ),
+        Sentence("Correct the file. Then run as the user postgres: SELECT pg_reload_conf()"),
+    )
+
+
+def alter_system_refused(connection: Connection) -> Iterator[Finding]:
+    """Yield why the commit mode could not be changed. Trying ``ALTER SYSTEM`` would write to the disk each time."""
+    if fetch_one(connection, "SELECT current_setting('allow_alter_system', true)") == "off":
+        yield Finding(
+            "database_configuration",
+            Sentence("allow_alter_system is off, so the cluster cannot change the commit mode."),
+            Sentence("Remove that line from postgresql.conf. Then run as the user postgres: SELECT pg_reload_conf()"),
+        )
+    path = data_file(connection, "postgresql.auto.conf")
+    test = shlex.join(["sh", "-c", 'test -w "${1%/*}" && { test -w "$1" || test ! -e "$1"; }', "sh", path])
+    try:
+        connection.execute(sql.SQL("COPY (SELECT WHERE false) TO PROGRAM {}").format(sql.Literal(test)))
+    except psycopg.errors.ExternalRoutineException:
+        yield Finding(
+            "database_configuration",
+            Sentence("PostgreSQL cannot write %(path)s, so the cluster cannot change the commit mode.", path=path),
+            Sentence("Make the file and its directory writable for the user postgres."),
+        )
+
+
+def writes_hindered(connection: Connection) -> Iterator[Finding]:
+    """Yield the host's settings with which its sessions could not write, or would pass the write fence."""
+    for role, name, value in connection.execute(_HINDERING_DEFAULTS, (list(PUBLICATIONS),), prepare=True).fetchall():
+        yield Finding(
+            "database_session_default",
+            Sentence(
+                "The role %(role)s has the setting %(name)s = %(value)s, so it cannot write shared data safely.",
+                role=role,
+                name=name,
+                value=value,
+            ),
+            Sentence(
+                "Reset it where it was set: ALTER ROLE, ALTER DATABASE, ALTER SYSTEM or postgresql.conf. "
+                "The cluster itself protects shared data on the passive gateway."
+            ),
+        )
+    if fetch_one(connection, _CLOSED):
+        yield Finding(
+            "database_session_default",
+            Sentence("The database accepts no new sessions."),
+            Sentence("Reset ALLOW_CONNECTIONS and CONNECTION LIMIT with ALTER DATABASE."),
+        )
+
+
+def certificate_missing(connection: Connection) -> Iterator[Finding]:
+    """Yield a finding if the server's certificate or key is gone. The running server still has both in memory."""
+    for name in ("ssl_cert_file", "ssl_key_file"):
+        path = fetch_one(connection, "SELECT current_setting(%s)", name)
+        if path in (SERVER_CERTIFICATE, SERVER_KEY) and not _exists(connection, path):
+            yield Finding(
+                "database_configuration",
+                Sentence("%(path)s does not exist.", path=data_file(connection, path)),
+                PREPARE,
+            )
+
+
+def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]:
+    """Put back the required settings that are wrong now, or would be after a restart; return their names.
+
+    :param listen: this gateway's link addresses. Those on which the server listens now must stay.
+    """
+    present = configured(connection)
+    wrong = [setting for setting in SETTINGS if state(setting, present) == "wrong"]
+    restart_names = ["listen_addresses", *(setting.name for setting in SETTINGS if setting.restart)]
+    at_restart = {name: (present[name][1] or present[name][0], "") for name in restart_names if name in present}
+    if unset := [name for name in at_restart if not present[name][1]]:
+        at_restart |= {name: (default, "") for name, default in connection.execute(_DEFAULTS, (unset,))}
+    addresses = [
+        address
+        for address in checked_addresses(listen)
+        if listening("", [address]).fits(present["listen_addresses"][0])
+    ]
+    required = (listening(at_restart["listen_addresses"][0], addresses), *SETTINGS)
+    wrong += [setting for setting in required if state(setting, at_restart) == "wrong"]
+    values = {setting.name: setting.value for setting in wrong if _may_restore(connection, setting, present)}
+    if values:
+        change_settings(connection, values)
+        reload_until_applied(connection, [setting for setting in SETTINGS if setting.name in values])
+    return list(values)
+
+
+def _may_restore(connection: Connection, setting: Setting, present: dict[str, tuple[str, str]]) -> bool:
+    if present[setting.name][1] == setting.value:  # the command line, the database or a role overrides it
+        return False
+    if setting.name == _WAL_LIMIT:
+        return int(present[_WAL_LIMIT][0]) < 0
+    if setting.name.startswith("ssl"):  # the server would not start without the files
+        return _exists(connection, SERVER_CERTIFICATE) and _exists(connection, SERVER_KEY)
+    return True
+
+
+def _exists(connection: Connection, name: str) -> bool:
+    return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

@@ -1,0 +1,61 @@
+"""The proofs about this gateway's PostgreSQL server, from the replicator's last report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from ..agent.cluster import Cluster
+from ..agent.manager import Manager
+from ..readiness import Proof
+from ..sentence import Sentence
+from .manager import ReplicationManager
+
+#: The audit runs every 15 s. Its result counts for this long, s.
+AUDIT_MAX_AGE_S = 45.0
+
+
+class ServerProofs(Manager):
+    """The active gateway proves that commits wait. The passive one proves that its server could take them over."""
+
+    def __init__(self, cluster: Cluster, replication: ReplicationManager) -> None:
+        self._cluster = cluster
+        self._replication = replication
+
+    def proofs(self) -> Iterator[Proof]:
+        if not self._replication.shared:
+            return
+        report = self._replication.seen()
+        role = self._cluster.role()
+        if role == "active" and self._cluster.config.synchronous:
+            yield commits_wait(report.get("commit", {}))
+        elif role == "passive":
+            yield server_is_fit(report.get("audit", {}), report.get("commit", {}))
+
+
+def commits_wait(commit: Mapping[str, Any]) -> Proof:
+    """Return the proof of synchronous commits, given the last test commit."""
+    waited = commit.get("waited") is True and commit["synchronous"]
+    text = (
+        Sentence("A test commit waited for the other gateway.")
+        if waited
+        else Sentence("Writes are not confirmed by both gateways at present.")
+    )
+    return Proof("database_commits", Sentence("Synchronous commits"), waited, text, commit.get("observed_at"))
+
+
+def server_is_fit(audit: Mapping[str, Any], commit: Mapping[str, Any]) -> Proof:
+    """Return the proof that the server would accept writes after a takeover, given the last audit and test commit."""
+    key = "database_server"
+    subject = Sentence("Database server")
+    if audit.get("problem"):
+        return Proof(key, subject, False, audit["problem"], audit["observed_at"], AUDIT_MAX_AGE_S)
+    if audit.get("observed_at") is None or commit.get("observed_at") is None:
+        return Proof(key, subject, False, Sentence("The database server has not been checked yet."))
+    released = not commit["waited"] and not commit["synchronous"]
+    text = (
+        Sentence("The settings are in order, and a test commit went through.")
+        if released
+        else Sentence("Commits on the passive gateway wait for a standby.")
+    )
+    return Proof(key, subject, released, text, min(audit["observed_at"], commit["observed_at"]), AUDIT_MAX_AGE_S)

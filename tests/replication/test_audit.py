@@ -1,0 +1,220 @@
+"""What somebody changes in a prepared server is put back or named."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.replication import audit
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
+from flask_hsmx_cluster.replication.requirements import SERVER_KEY
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.worker import Replicator
+
+from . import stock
+from .side import NODE_IDS, wait_until
+
+SCOPE = Scope((TableScope("public", "voucher", "shared"),))
+TABLES = """CREATE ROLE firmware LOGIN; CREATE ROLE reports LOGIN; CREATE TABLE voucher (id integer PRIMARY KEY);
+ALTER TABLE voucher OWNER TO firmware; GRANT SELECT ON voucher TO reports"""
+STATE = """SELECT
+    (SELECT array_agg(lower(name) || setting ORDER BY name) FROM pg_file_settings
+     WHERE sourcefile ~ 'auto.conf$' AND name !~ '^(log_|listen_addresses|synchronous_standby)'),
+    (SELECT array_agg(tgname || tgenabled::text ORDER BY tgname) FROM pg_trigger WHERE NOT tgisinternal),
+    (SELECT array_agg(evtname || evtenabled::text ORDER BY evtname) FROM pg_event_trigger)"""
+
+
+@dataclass
+class Gateway:
+    """A prepared server that is its own peer, and its replicator."""
+
+    ready: stock.Ready
+    replicator: Replicator
+
+    def execute(self, statements: str) -> list[tuple[Any, ...]]:
+        with self.ready.server.connect() as connection:
+            for statement in statements.split("; "):
+                cursor = connection.execute(statement.encode())
+            return cursor.fetchall() if cursor.description else []
+
+    def change(self, statements: str) -> None:
+        """Run the statements, and wait until the server has reloaded."""
+        before = self.execute("SELECT pg_conf_load_time()")
+        self.execute(f"{statements}; SELECT pg_reload_conf()")
+        wait_until(lambda: self.execute("SELECT pg_conf_load_time()") != before)
+
+    def audit(self) -> dict[str, str]:
+        self.replicator.audit.audit()
+        return {finding.key: finding.text for finding in self.replicator.audit.findings()}
+
+    def peer_logs_in(self) -> bool:
+        try:
+            self.replicator._open_peer_as_follower().close()
+        except DatabaseFailure:
+            return False
+        return True
+
+    @contextmanager
+    def edited(self, name: str, before: str = "", after: str = "") -> Iterator[Path]:
+        path = self.ready.server.data / name
+        original = path.read_text()
+        path.write_text(before + original + after)
+        try:
+            yield path
+        finally:
+            path.write_text(original)
+
+
+@pytest.fixture(scope="module")
+def prepared(servers_directory: Path) -> Iterator[Gateway]:
+    with stock.prepared(servers_directory / "audit") as ready:
+        gateway = Gateway(ready, Replicator())
+        gateway.execute(TABLES.replace("\n", " "))
+        credentials = ready.credentials
+        peer = PeerDatabase(
+            NODE_IDS[1], stock.PEER, ready.server.port, stock.DATABASE, credentials.certificate, "1", "word", "word"
+        )
+        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=stock.LINKS)
+        gateway.replicator.configure(setup, keep_lease=False)
+        yield gateway
+        gateway.replicator.audit.suspend()
+        gateway.replicator.close()
+
+
+@pytest.fixture
+def gateway(prepared: Gateway) -> Iterator[Gateway]:
+    assert prepared.audit() == {}
+    yield prepared
+    assert prepared.audit() == {}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "ALTER SYSTEM RESET ALL",
+        "ALTER SYSTEM SET wal_level = replica; ALTER SYSTEM SET listen_addresses = 'localhost'",
+        "ALTER SYSTEM SET ssl = off; ALTER SYSTEM SET max_slot_wal_keep_size = -1",
+        "DROP EVENT TRIGGER hsmx_cluster_before_ddl; DROP TRIGGER hsmx_cluster_guard ON voucher",
+        "ALTER EVENT TRIGGER hsmx_cluster_after_ddl DISABLE; ALTER TABLE voucher DISABLE TRIGGER ALL",
+        "ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER ALL",
+        "ALTER ROLE hsmx_cluster_peer PASSWORD 'other' VALID UNTIL '2001-01-01' CONNECTION LIMIT 0",
+        "ALTER ROLE hsmx_cluster_peer NOLOGIN NOREPLICATION",
+        "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer",
+    ],
+)
+def test_what_the_cluster_has_set_is_put_back(gateway: Gateway, change: str) -> None:
+    before = gateway.execute(STATE)
+    gateway.change(change)
+    assert gateway.audit() == {}
+    assert gateway.execute(STATE) == before
+    listen = "SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1"
+    assert all(address in gateway.execute(listen)[0][0] for address in stock.LINKS)
+    wait_until(gateway.peer_logs_in)
+
+
+def test_the_block_returns_to_the_head_of_pg_hba_conf_and_other_rules_stay(gateway: Gateway) -> None:
+    with gateway.edited("pg_hba.conf", before="host all all all reject\n") as path:
+        gateway.execute("SELECT pg_reload_conf()")
+        wait_until(lambda: not gateway.peer_logs_in())
+        assert gateway.audit() == {}
+        wait_until(gateway.peer_logs_in)
+        assert "# hsmx_cluster: end.\nhost all all all reject\n" in path.read_text()
+
+
+@pytest.mark.parametrize(
+    ("target", "setting", "key"),
+    [
+        ("SYSTEM", "fsync = off", "database_durability"),
+        ("SYSTEM", "default_transaction_read_only = on", "database_session_default"),
+        ("DATABASE hsmx", "default_transaction_read_only = true", "database_session_default"),
+        ("ROLE firmware", "session_replication_role = replica", "database_session_default"),
+        ("DATABASE hsmx", "logical_decoding_work_mem = '1MB'", None),
+        ("ROLE reports", "default_transaction_read_only = on", None),
+        ("SYSTEM", "shared_buffers = '100MB'", None),
+        ("SYSTEM", "work_mem = '9MB'", None),
+    ],
+)
+def test_a_setting_of_the_host_is_named_if_it_harms(
+    gateway: Gateway, target: str, setting: str, key: str | None
+) -> None:
+    name = setting.split()[0]
+    gateway.change(f"ALTER {target} SET {setting}")
+    findings = gateway.audit()
+    problem = gateway.replicator.audit.observation()["problem"]
+    gateway.change(f"SET default_transaction_read_only = off; ALTER {target} RESET {name}")
+    assert list(findings) == ([key] if key else [])
+    assert (name in problem) == bool(key)
+
+
+def test_a_lower_limit_for_the_wal_is_named_but_kept(gateway: Gateway) -> None:
+    gateway.change("ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'")
+    assert list(gateway.audit()) == ["database_setting"]
+    assert gateway.execute("SHOW max_slot_wal_keep_size") == [("16MB",)]
+    gateway.change("ALTER SYSTEM RESET max_slot_wal_keep_size")
+
+
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("postgresql.conf", "log_min_duraton_statement = 500"),
+        ("postgresql.conf", "work_mem = = 8MB"),
+        ("postgresql.conf", "max_connections = many"),
+        ("pg_hba.conf", "hots all all all reject"),
+    ],
+)
+def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, line: str) -> None:
+    with gateway.edited(name, after=f"{line}\n") as path:
+        text = gateway.audit()["database_configuration"]
+        assert str(path) in text
+        assert f"line {len(path.read_text().splitlines())}" in text
+
+
+def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> None:
+    settings = gateway.ready.server.data / "postgresql.auto.conf"
+    settings.chmod(0o400)
+    unwritable = gateway.audit()
+    settings.chmod(0o600)
+    key = gateway.ready.server.data / SERVER_KEY
+    moved = key.rename(key.with_suffix(".moved"))
+    missing = gateway.audit()
+    moved.rename(key)
+    assert str(settings) in unwritable["database_configuration"]
+    assert str(key) in missing["database_configuration"]
+
+
+def test_a_login_that_only_a_failover_needs_is_named_if_it_fails(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit, "LOGIN_ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(audit, "_PEER_STREAMS", "SELECT %s::text IS NOT NULL")
+    server_audit = gateway.replicator.audit
+    gateway.execute("ALTER ROLE hsmx_cluster_peer NOREPLICATION")
+    server_audit.check_logins()
+    assert not server_audit.findings()
+    server_audit.check_logins()
+    assert [finding.key for finding in server_audit.findings()] == ["database_login"]
+    server_audit.audit()
+    server_audit.check_logins()
+    assert not server_audit.findings()
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
+def test_commit_timestamps_of_an_older_version_are_taken_back_once(gateway: Gateway, version: str) -> None:
+    configured = "SELECT count(*) FROM pg_file_settings WHERE name = %s"
+    with gateway.edited(ORIGINAL_SETTINGS) as path, connect(gateway.ready.server.dsn) as connection:
+        path.write_text(json.dumps(json.loads(path.read_text()) | {COMMIT_TIMESTAMPS: None}))
+        if version == "0.1.0":
+            path.unlink()
+        for remaining in (0, 1):  # the second time, the host has set it
+            connection.execute("ALTER SYSTEM SET track_commit_timestamp = on")
+            bring_up_to_date(connection)
+            assert fetch_one(connection, configured, COMMIT_TIMESTAMPS) == remaining
+        connection.execute("ALTER SYSTEM RESET track_commit_timestamp")

@@ -1,0 +1,204 @@
+"""The commit mode is what test commits show, whatever happens to PostgreSQL's configuration."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+
+import psycopg
+import pytest
+
+from flask_hsmx_cluster.replication import commit_control, commit_mode
+from flask_hsmx_cluster.replication.commit_control import CommitControl
+from flask_hsmx_cluster.replication.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.worker import Replicator
+
+from .conftest import Pair
+from .side import NODE_IDS, TIMEOUT_S, Side, wait_until
+from .test_worker import replicator_of
+
+SCOPE = Scope((TableScope("public", "voucher", "shared"),))
+TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
+
+
+@dataclass
+class Site:
+    """Two databases, the active one's replicator, and what its test commits showed."""
+
+    active: Side
+    passive: Side
+    replicator: Replicator
+    reports: list[bool]
+
+    @property
+    def control(self) -> CommitControl:
+        return self.replicator.commits
+
+    def request(self, synchronous: bool) -> None:
+        self.control.request(self.active.connection, synchronous)
+
+    def wait_until_seen(self, waited: bool) -> None:
+        wait_until(lambda: self.control.observation()["waited"] is waited)
+
+    def stop_following(self) -> None:
+        self.passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
+        wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot).streaming)
+
+
+class Sale(threading.Thread):
+    """A commit of the host that is under way."""
+
+    def __init__(self, side: Side, number: int) -> None:
+        super().__init__(daemon=True)
+        self._side = side
+        self._number = number
+        self._acknowledged = False
+        self.start()
+
+    def run(self) -> None:
+        try:
+            with self._side.server.connect() as connection:
+                connection.execute("INSERT INTO voucher VALUES (%s)", (self._number,))
+                self._acknowledged = True
+        except psycopg.OperationalError:
+            pass
+
+    def wait_until_waiting(self) -> None:
+        query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ '^INSERT'"
+        wait_until(lambda: fetch_one(self._side.connection, query))
+
+    def acknowledged(self) -> bool:
+        self.join(TIMEOUT_S)
+        assert not self.is_alive()
+        return self._acknowledged
+
+
+@pytest.fixture
+def site(pair: Pair) -> Iterator[Site]:
+    active = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    passive = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    active.promote(1)
+    passive.follow(active)
+    site = Site(active, passive, replicator_of(active), [])
+    thread = threading.Thread(target=site.control.run, args=(site.reports.append,), daemon=True)
+    thread.start()
+    yield site
+    site.control.stop()
+    thread.join(TIMEOUT_S)
+    for part in (site.replicator, active, passive):
+        part.close()
+
+
+@contextmanager
+def busy_checkpointer(side: Side) -> Iterator[None]:
+    pid = fetch_one(side.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@contextmanager
+def syntax_error(side: Side) -> Iterator[None]:
+    path = side.server.data / "postgresql.conf"
+    original = path.read_text()
+    path.write_text(f"{original}work_mem = = 8MB\n")
+    try:
+        yield
+    finally:
+        path.write_text(original)
+
+
+@contextmanager
+def unwritable_settings(side: Side) -> Iterator[None]:
+    path = side.server.data / "postgresql.auto.conf"
+    path.chmod(0o400)
+    try:
+        yield
+    finally:
+        path.chmod(0o600)
+
+
+Obstacle = Callable[[Side], AbstractContextManager[None]]
+OBSTACLES = [
+    busy_checkpointer,
+    pytest.param(syntax_error, marks=pytest.mark.thorough),
+    pytest.param(unwritable_settings, marks=pytest.mark.thorough),
+]
+
+
+@pytest.fixture(autouse=True)
+def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commit_control, "ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(commit_control, "RESTORE_INTERVAL_S", 0.1)
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Obstacle) -> None:
+    with obstacle(site.active):
+        site.request(True)
+        wait_until(lambda: len(site.reports) >= 3)
+        assert not any(site.reports)
+        assert [finding.key for finding in site.control.findings()] == ["database_commit_mode"]
+    site.wait_until_seen(waited=True)
+    assert site.reports[-1]
+    assert not list(site.control.findings())
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_sales_go_on_while_postgresql_cannot_release_them(site: Site, obstacle: Obstacle) -> None:
+    site.request(True)
+    site.wait_until_seen(waited=True)
+    site.stop_following()
+    with obstacle(site.active):
+        earlier = Sale(site.active, 1)
+        earlier.wait_until_waiting()
+        site.request(False)
+        assert earlier.acknowledged()
+        assert Sale(site.active, 2).acknowledged()
+        site.wait_until_seen(waited=True)
+    site.wait_until_seen(waited=False)
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_a_demotion_acknowledges_no_waiting_sale(site: Site, obstacle: Obstacle) -> None:
+    site.request(True)
+    site.wait_until_seen(waited=True)
+    site.stop_following()
+    with obstacle(site.active):
+        sale = Sale(site.active, 1)
+        sale.wait_until_waiting()
+        site.replicator.demote()
+        assert not sale.acknowledged()
+
+
+@pytest.mark.parametrize("change", ["RESET ALL", "SET synchronous_standby_names = 'other'"])
+def test_a_changed_name_is_reported_and_put_back(site: Site, change: str) -> None:
+    site.request(True)
+    site.wait_until_seen(waited=True)
+    site.reports.clear()
+    site.active.connection.execute(f"ALTER SYSTEM {change}".encode())
+    site.active.connection.execute("SELECT pg_reload_conf()")
+    wait_until(lambda: site.replicator.watch.look() and False in site.reports and site.reports[-1])
+    assert commit_mode.names(site.active.connection) == (SUBSCRIPTION, SUBSCRIPTION)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("where", ["SYSTEM", "DATABASE hsmx", "ROLE ALL"])
+def test_a_sale_waits_although_synchronous_commit_is_off(site: Site, where: str) -> None:
+    site.active.connection.execute(f"ALTER {where} SET synchronous_commit = off".encode())
+    site.request(True)
+    site.wait_until_seen(waited=True)
+    site.stop_following()
+    with connect(site.active.server.dsn) as connection:
+        sale = Sale(site.active, 1)
+        sale.wait_until_waiting()
+        site.control.request(connection, False)
+    assert sale.acknowledged()
