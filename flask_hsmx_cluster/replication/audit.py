@@ -18,9 +18,10 @@ from ..sentence import Sentence
 from . import access, drift, event_triggers, requirements, table_checks, write_fence
 from .config import PeerDatabase, ReplicatorConfig
 from .connections import Connection, failures, fetch_one
+from .host_login import HostLogin
 from .names import PEER_ROLE
 from .prepare import Change, make_roles
-from .scope import Scope
+from .scope import MIRROR_TRIGGER, Scope, mirror_trigger_sql
 
 log = logging.getLogger(__name__)
 #: Interval of the audit, s; and while it finds a problem. A reload of the configuration starts it at once.
@@ -38,6 +39,7 @@ _TRIGGERS_VERSION: Final = """SELECT md5(concat(
     (SELECT array_agg(xmin::text || oid ORDER BY oid) FROM pg_event_trigger)))"""
 _PEER_LOGIN_VERSION: Final = """SELECT md5(concat(oid, rolpassword, rolvaliduntil, rolconnlimit,
     has_database_privilege(oid, current_database(), 'CONNECT'))) FROM pg_authid WHERE rolname = %s"""
+_MIRRORS: Final = "SELECT count(*) FROM pg_trigger WHERE tgname = %s AND tgenabled = 'R' AND tgparentid = 0"
 _PEER_STREAMS: Final = "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE usename = %s AND state = 'streaming')"
 
 
@@ -68,6 +70,7 @@ class ServerAudit:
         self._setup: ReplicatorConfig | None = None
         self._declared = Scope(())
         self._connection: Connection | None = None
+        self._host_login = HostLogin("")
         self._result = _Result()
         self._reloaded_at = ""
         self._triggers_version = ""
@@ -88,6 +91,7 @@ class ServerAudit:
         """Audit a server that has just been set up."""
         self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
         self._declared = declared
+        self._host_login = HostLogin(setup.host_url)
         self._setup = setup
         self._wake.set()
 
@@ -95,6 +99,7 @@ class ServerAudit:
         """Audit at once if the server has loaded its configuration again."""
         if reloaded_at != self._reloaded_at:
             self._reloaded_at = reloaded_at
+            self._host_login.inconclusive = False
             self._wake.set()
 
     def findings(self) -> list[Finding]:
@@ -147,6 +152,7 @@ class ServerAudit:
             yield from _repair(connection, lambda: self._restore_access(connection, peer))
         yield from drift.certificate_missing(connection)
         yield from drift.writes_hindered(connection)
+        yield from self._host_login.findings()
         yield from requirements.durability(connection)
 
     def _restore_triggers(self, connection: Connection, scope: Scope) -> list[str]:
@@ -167,6 +173,11 @@ class ServerAudit:
         if tables:
             write_fence.arm(connection, scope)
             restored.append(f"the write protection of {', '.join(tables)}")
+        mirrored = sum(bool(table.mirrored) for table in scope.shared())
+        if not migrated and fetch_one(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
+            for statement in mirror_trigger_sql(scope):
+                connection.execute(statement.encode())
+            restored.append("the triggers of mirrored columns")
         self._triggers_version = version
         return restored
 

@@ -270,6 +270,7 @@ BEGIN
 END
 $$;
 """
+_EVENT_TRIGGERS: Final = "SELECT evtname, evtenabled IN ('O', 'A') FROM pg_event_trigger"
 _ALTERED_ENABLED: Final = "SELECT tgenabled = 'R' FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"
 _ALTERED: Final = r"""
 CREATE OR REPLACE TRIGGER altered AFTER INSERT ON hsmx_cluster.sequence_position
@@ -302,7 +303,7 @@ def install(connection: Connection) -> None:
 def restore(connection: Connection) -> bool:
     """Create or enable the triggers; return whether one was missing or disabled."""
     statements = []
-    enabled = dict(connection.execute("SELECT evtname, evtenabled IN ('O', 'A') FROM pg_event_trigger").fetchall())
+    enabled: dict[str, bool] = dict(connection.execute(_EVENT_TRIGGERS).fetchall())
     if not fetch_one(connection, _ALTERED_ENABLED):
         statements.append(_ALTERED)
     for function, event in _TRIGGERS.items():

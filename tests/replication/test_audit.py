@@ -22,8 +22,9 @@ from flask_hsmx_cluster.replication.worker import Replicator
 from . import stock
 from .side import NODE_IDS, wait_until
 
-SCOPE = Scope((TableScope("public", "voucher", "shared"),))
-TABLES = """CREATE ROLE firmware LOGIN; CREATE ROLE reports LOGIN; CREATE TABLE voucher (id integer PRIMARY KEY);
+SCOPE = Scope((TableScope("public", "voucher", "shared", mirrored=(("own", "other"),)),))
+TABLES = """CREATE ROLE firmware LOGIN; CREATE ROLE reports LOGIN;
+CREATE TABLE voucher (id integer PRIMARY KEY, own integer, other integer);
 ALTER TABLE voucher OWNER TO firmware; GRANT SELECT ON voucher TO reports"""
 STATE = """SELECT
     (SELECT array_agg(lower(name) || setting ORDER BY name) FROM pg_file_settings
@@ -82,7 +83,8 @@ def prepared(servers_directory: Path) -> Iterator[Gateway]:
         peer = PeerDatabase(
             NODE_IDS[1], stock.PEER, ready.server.port, stock.DATABASE, credentials.certificate, "1", "word", "word"
         )
-        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=stock.LINKS)
+        url = f"postgresql+psycopg://firmware@/hsmx?host={ready.server.directory}&port={ready.server.port}"
+        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=stock.LINKS, host_url=url)
         gateway.replicator.configure(setup, keep_lease=False)
         yield gateway
         gateway.replicator.audit.suspend()
@@ -107,7 +109,7 @@ def gateway(prepared: Gateway) -> Iterator[Gateway]:
         "ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER ALL",
         "ALTER ROLE hsmx_cluster_peer PASSWORD 'other' VALID UNTIL '2001-01-01' CONNECTION LIMIT 0",
         "ALTER ROLE hsmx_cluster_peer NOLOGIN NOREPLICATION",
-        "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer",
+        "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer; GRANT CONNECT ON DATABASE hsmx TO firmware",
     ],
 )
 def test_what_the_cluster_has_set_is_put_back(gateway: Gateway, change: str) -> None:
@@ -175,6 +177,17 @@ def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, 
         text = gateway.audit()["database_configuration"]
         assert str(path) in text
         assert f"line {len(path.read_text().splitlines())}" in text
+
+
+@pytest.mark.parametrize(("method", "keys"), [("reject", ["database_login"]), ("peer", [])])
+def test_a_refused_firmware_is_named_unless_only_the_agent_may_be_refused(
+    gateway: Gateway, method: str, keys: list[str]
+) -> None:
+    with gateway.edited("pg_hba.conf", before=f"local all firmware {method}\n"):
+        gateway.change("SELECT")
+        findings = gateway.audit()
+    gateway.change("SELECT")
+    assert list(findings) == keys
 
 
 def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> None:

@@ -1,0 +1,51 @@
+"""A pair under load whose PostgreSQL settings somebody resets."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.replication.server_proofs import commits_wait, server_is_fit
+from sample_app.lab import Gateway, wait_for_roles
+
+from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers, wait_until
+
+pytestmark = [needs_postgres, pytest.mark.thorough]
+
+
+def proven(active: Gateway, passive: Gateway) -> bool:
+    active_data, passive_data = (gateway.call("status")["data"] for gateway in (active, passive))
+    return (
+        active_data["synchronous"]
+        and commits_wait(active_data.get("commit", {})).holds
+        and server_is_fit(passive_data.get("audit", {}), passive_data.get("commit", {})).holds
+    )
+
+
+def reset_settings(gateway: Gateway) -> None:
+    """Reset all settings, and wait until the agent has put them back."""
+    with gateway.postgres_in_place().connect() as connection:
+        connection.execute("ALTER SYSTEM RESET ALL")
+        connection.execute("SELECT pg_reload_conf()")
+        query = "SELECT FROM pg_file_settings WHERE name = 'ssl' AND setting = 'on'"
+        wait_until(lambda: connection.execute(query).fetchone() is not None)
+
+
+def test_no_sale_is_lost_after_both_servers_were_reset() -> None:
+    with hotel() as lab:
+        first = in_order(lab)
+        second = lab.other(first)
+        with Writers(lab) as writers:
+            wait_until(lambda: proven(first, second))
+            first.cli("failover")
+            assert wait_for_roles(lab) is second
+            wait_until(lambda: proven(second, first))
+            for gateway in lab.gateways:
+                reset_settings(gateway)
+            wait_until(lambda: proven(second, first) and not alarms(first) | alarms(second))
+            lab.faults.power_off(second)
+            wait_until(lambda: first.role() == "active")
+            sold = len(writers.acknowledged)
+            wait_until(lambda: len(writers.acknowledged) > sold + 10)
+        assert set(writers.acknowledged) <= vouchers(first)
+        lab.faults.power_on(second)
+        wait_until(lambda: second.role() == "passive" and proven(first, second))
