@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 ENDS_EARLIER_S = 0.1
 #: Open transactions get this long to end in a handover, s.
 TIMEOUT_S = 0.1
+#: An initial copy ends with the first synchronous commit, or this long after its last row, s. No alarm lies between.
+FIRST_COMMIT_TIMEOUT_S = 3.0
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
 #: The stage names of the services worker.
 BEFORE_ACTIVE, ACTIVE, BEFORE_PASSIVE, PASSIVE = "before_active", "after_active", "before_passive", "after_passive"
@@ -46,6 +48,7 @@ class DatabaseClient:
         self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
         self.follower: dict[str, Any] = {}
+        self._filling_until = 0.0
         self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
 
     @property
@@ -100,10 +103,14 @@ class DatabaseClient:
 
     def _events(self, message: dict[str, Any]) -> list[events.Event]:
         if message.get("event") == "follower":
-            self.follower = message
+            self._store_follower(message)
             return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
         if message.get("event") == "commit":
-            return [events.CommitSeen(message["waited"] is True)] if self._granted == self._term else []
+            waited = message["waited"] is True
+            if waited and self._filling_until:
+                self._filling_until = 0.0
+                self.follower = self.follower and {**self.follower, "filled": True}
+            return [events.CommitSeen(waited)] if self._granted == self._term else []
         ok, result = bool(message["ok"]), message.get("result") or {}
         text = "" if ok else str(message["error"]["message"])
         self._log_result(str(message["verb"]), text)
@@ -129,6 +136,12 @@ class DatabaseClient:
             case "set_synchronous":
                 return [events.SynchronousSet(bool(result["on"]) if ok else None)]
         return []
+
+    def _store_follower(self, report: dict[str, Any]) -> None:
+        now = boot_time_s()
+        if self.synchronous and not report.get("filled", True):
+            self._filling_until = now + FIRST_COMMIT_TIMEOUT_S
+        self.follower = {**report, "filled": False} if now < self._filling_until else report
 
     def _log_result(self, verb: str, problem: str) -> None:
         """Log failures and recoveries. Alarms are raised elsewhere."""

@@ -98,6 +98,18 @@ def test_a_test_commit_counts_only_while_the_term_may_write() -> None:
     assert database.receive() == []
 
 
+def test_an_initial_copy_ends_with_the_first_synchronous_commit() -> None:
+    database, link = hand()
+    link.answers += [
+        {"event": "follower", "streaming": filled, "caught_up": filled, "filled": filled} for filled in (False, True)
+    ]
+    database.receive()
+    assert not database.follower["filled"]
+    link.answers.append({"event": "commit", "waited": True})
+    database.receive()
+    assert database.follower["filled"]
+
+
 def test_a_right_is_kept_or_it_is_not() -> None:
     database, link = hand()
     database.keep(FIRST, 15.0)
