@@ -34,6 +34,7 @@ from ..rehearsal.manager import RehearsalManager
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
+from ..replication.server_proofs import ServerProofs
 from ..sentence import Sentence, joined
 from ..services.conntrack_monitor import ConntrackMonitor
 from ..services.manager import LOOK_JOB, SET_UP_JOB, ServicesManager
@@ -150,6 +151,7 @@ class Agent(ABC):
             self._notifier,
             self._renewal,
             self._data,
+            ServerProofs(self._cluster, self._data) if self._data else None,
             self._services,
             self._pppoe,
             self._conntrack,

@@ -194,6 +194,8 @@ class Core:
                 self.data.follower_seen(event)
             case events.SynchronousSet():
                 self.data.synchronous_set(event.on)
+            case events.CommitSeen():
+                self.data.commit_seen(event.waited)
             case events.ServicesReady():
                 self.takeover.services_ready(event)
             case events.ArbiterAnswered():

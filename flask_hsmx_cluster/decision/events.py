@@ -186,6 +186,13 @@ class SynchronousSet:
 
 
 @dataclass(slots=True)
+class CommitSeen:
+    """A test commit has ended after :class:`SetSynchronous` asked for waiting; ``waited``: until the peer had it."""
+
+    waited: bool
+
+
+@dataclass(slots=True)
 class ServicesReady:
     """The services worker answers :class:`PrepareServices`, or (``retired``) to :class:`RetireServices`."""
 
@@ -228,6 +235,7 @@ Event = (
     | DataYielded
     | FollowerSeen
     | SynchronousSet
+    | CommitSeen
     | ServicesReady
     | ArbiterAnswered
 )

@@ -16,7 +16,7 @@ from psycopg import sql
 from ..errors import ClusterError, Finding, blocking_first
 from ..logs import Trouble
 from ..sentence import Sentence, joined
-from . import access, requirements, subscriptions, table_checks
+from . import access, subscriptions, table_checks
 from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
 from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
 from .names import PUBLICATIONS, SCHEMA
@@ -83,7 +83,6 @@ def look(connection: Connection, gateway: CheckedGateway, peer: Connection | Non
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _columns_missing(table_checks.located(connection, declared), now)
-        result.findings += requirements.durability(connection)
         result.findings += _being_copied(connection)
         result.findings += _kept(connection, gateway)
         result.findings += _disk(connection)

@@ -49,6 +49,7 @@ class ReplicatorConfig:
     :param scope: as declared by the host. It applies to the tables that already exist.
     :param synchronous: commits are to wait for the peer while it keeps up.
     :param listen: this gateway's own addresses on the links, at which the peer looks for its server.
+    :param host_url: the URL with which the host opens its database; "" if it is not known.
     """
 
     dsn: str = field(repr=False)
@@ -58,6 +59,7 @@ class ReplicatorConfig:
     name: str = "this gateway"
     synchronous: bool = True
     listen: tuple[str, ...] = ()
+    host_url: str = field(default="", repr=False)
 
     @property
     def peer_id(self) -> str:
@@ -74,6 +76,7 @@ def config_from(arguments: Json) -> ReplicatorConfig:
         name=arguments["name"],
         synchronous=arguments["synchronous"],
         listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send it
+        host_url=arguments.get("host_url", ""),
     )
 
 

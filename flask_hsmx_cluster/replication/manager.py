@@ -252,6 +252,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after a downgrade
             "synchronous": self._cluster.config.synchronous,
             "listen": listen,
+            "host_url": self._cluster.config.database_url or "",
         }
 
     def _peer(self) -> dict[str, Any] | None:

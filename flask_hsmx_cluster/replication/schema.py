@@ -383,7 +383,7 @@ _OWNERS = b"""
 SELECT 'pg_database_owner' UNION SELECT rolname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
 JOIN pg_class c ON c.oid = prrelid JOIN pg_roles r ON r.oid = relowner WHERE pubname = ANY(%s) AND NOT rolsuper
 """
-_COMMIT_CHECK = """
+COMMIT_CHECK = """
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON hsmx_cluster.commit_check
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hsmx_cluster.guard_commit()
 """
@@ -417,7 +417,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         event_triggers.install(connection)
         let_owners_read(connection)
         if not present:
-            connection.execute(_COMMIT_CHECK)
+            connection.execute(COMMIT_CHECK)
         connection.execute(
             """INSERT INTO hsmx_cluster.node (version, node_id, peer_id) VALUES (%s, %s, %s)
                ON CONFLICT (single) DO UPDATE

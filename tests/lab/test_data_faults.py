@@ -137,7 +137,10 @@ def test_a_launcher_that_pauses_for_an_hour_is_begun_anew(lab: Lab, active: Gate
     with passive.postgres_in_place().connect() as connection:
         connection.autocommit = True
         connection.execute("ALTER SYSTEM SET wal_retrieve_retry_interval = '1h'")
-        connection.execute("SELECT pg_reload_conf()")
+        # Only the launcher reloads. The agent would put back a setting that the whole server has.
+        query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'logical replication launcher'"
+        [(launcher,)] = connection.execute(query).fetchall()
+        connection.execute(f"COPY (SELECT WHERE false) TO PROGRAM 'kill -HUP {launcher}'".encode())
         try:
             end_workers(passive)
             wait_until(lambda: not synchronous(active))

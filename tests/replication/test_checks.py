@@ -258,7 +258,7 @@ PARTS = Scope((TableScope("public", "part", "shared"),))
 def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
     result = looked(parts, PARTS)
     assert (result.renew, result.done) == (False, [])
-    assert keys(result.findings) - {"database_disk"} == {"database_durability"}, "these servers have fsync = off"
+    assert keys(result.findings) <= {"database_disk"}
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
     result = looked(parts, PARTS)
     assert result.renew and result.done == ["Write protection was restored on public.part_2"]

@@ -123,6 +123,32 @@ def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) ->
     assert world.machines["a"].database.synchronous
 
 
+def test_commits_that_are_seen_not_to_wait_are_not_called_synchronous(world: World) -> None:
+    active_gateway, passive_gateway = world.machines["a"], world.machines["b"]
+    assert active_gateway.core is not None and passive_gateway.core is not None
+    active_gateway.database.ignores_mode = True
+    active_gateway.database.tells({"event": "commit", "waited": False})
+    follow(world, 2)
+    assert not active_gateway.core.data.synchronous
+    assert passive_gateway.core.behind
+    assert kinds(world, "a") == ["degraded"]
+    active_gateway.database.ignores_mode = False
+    follow(world, 1)
+    assert kinds(world, "a") == ["degraded", "synchronous"]
+    assert not passive_gateway.core.behind
+
+
+def test_commits_that_were_told_to_wait_are_released_although_none_was_seen_waiting(world: World) -> None:
+    database = world.machines["a"].database
+    database.ignores_mode = True
+    database.tells({"event": "commit", "waited": False})
+    follow(world, 1)
+    assert database.synchronous
+    world.power_off("b")
+    world.run(0.5)
+    assert not database.synchronous
+
+
 def test_a_database_that_refuses_to_go_on_alone_is_asked_again(world: World) -> None:
     world.machines["a"].database.broken = True  # a full disk takes no setting
     world.power_off("b")

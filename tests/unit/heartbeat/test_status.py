@@ -114,6 +114,7 @@ def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
 def test_no_alarm_while_both_confirm(monkeypatch: pytest.MonkeyPatch) -> None:
     core = writing_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
+    core.handle(events.CommitSeen(waited=True), NOW + 1)
     runtime = runtime_of(core)
     assert data_alarms(runtime, NOW + 60) == {}
     shown = data_at(runtime, NOW + 60, monkeypatch)
