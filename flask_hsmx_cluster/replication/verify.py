@@ -1,51 +1,54 @@
 """Compares the shared rows of both gateways while writes go on.
 
 Each table is walked in chunks of its key. The digest of a chunk is a sum over its rows, so their order does not matter,
-and one row costs each server one hash of its shared columns' text. Where two chunks differ their rows are compared,
-and a row counts as different only if the active gateway had the same value before and after the passive one was read,
-and the passive one had applied everything up to the first reading. A row that is written all the time may stay
-unsettled; that is reported separately.
+and one row costs each server one hash of its shared columns' text. Where two chunks differ, the rows that do not match
+are *suspects*. Replication lag makes suspects, and so does a collation that puts a row in another chunk. Every suspect
+is therefore read again by its key, in rounds:
+
+* It is *equal* once the passive gateway has a value that the active one had.
+* It *differs* if the passive gateway keeps one other value through all rounds, although it has applied every write.
+* Otherwise it is *unsettled*: it was written all the time, and nothing is known about it.
+
+A table without key is divided into buckets by its rows' hashes, and a bucket is treated as a row.
 """
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from psycopg import sql
 
 from ..sentence import Sentence
-from . import subscriptions as replication_subscriptions
-from .catalog import SharedTable, counterparts, shared_tables
+from . import subscriptions
+from .catalog import Name, SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, failures, fetch_one
+from .names import SUBSCRIPTION
 from .row_sql import Key, Rows, listed, row_text, text
 from .scope import Scope
-from .task import BackgroundTask
 
 #: Rows of one chunk.
 CHUNK: Final = 10_000
+#: Buckets of a table without key; a power of two.
+BUCKETS: Final = 4096
 #: The comparison of a table stops after this many differing keys.
 MAX_KEYS: Final = 1000
-#: Readings of a row that is being written, and the pause before each, s.
+#: Rounds in which a suspect is read. One would not do: a row may change and change back between two readings.
 ROUNDS: Final = 8
-PAUSE_S: Final = 0.05
+ROUND_INTERVAL_S: Final = 0.05
 #: How long the passive gateway gets to apply what the active one has written, s.
-MAX_APPLY_S: Final = 10.0
+APPLY_TIMEOUT_S: Final = 10.0
 #: Bytes of the log that the passive gateway lacks up to a position; None if nothing is kept for it yet.
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
 #: Digest of rows by their key.
 Digests = dict[Key, int]
-#: Keys shown of each table that differs.
-KEYS_SHOWN = 20
-#: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
-KEY_CHARACTERS = 80
-KEYS_BYTES = 100_000
 
 
 @dataclass(frozen=True)
@@ -87,22 +90,24 @@ class TableResult:
     """The comparison of one table.
 
     :param rows: rows of the active gateway that were compared.
-    :param key_columns: () for a table without key, of which only the whole is compared.
+    :param key_columns: () for a table without key, which differs as a whole.
     :param differing: keys of rows that only one of them has, or that differ; at most :data:`MAX_KEYS`.
     :param incomplete: there are more of them; the rest of the table was not compared.
     :param unsettled: rows that were written whenever they were read.
+    :param problem: why the table, or a part of it, could not be compared.
     """
 
     table: str
-    rows: int
-    key_columns: tuple[str, ...]
-    differing: tuple[Key, ...]
-    incomplete: bool
-    unsettled: int
+    rows: int = 0
+    key_columns: tuple[str, ...] = ()
+    differing: tuple[Key, ...] = ()
+    incomplete: bool = False
+    unsettled: int = 0
+    problem: str = ""
 
     @property
     def equal(self) -> bool:
-        return not self.differing and not self.incomplete and not self.unsettled
+        return not (self.differing or self.incomplete or self.unsettled or self.problem)
 
 
 @dataclass(frozen=True)
@@ -117,6 +122,20 @@ class VerifyResult:
         return all(table.equal for table in self.tables)
 
 
+@dataclass(frozen=True)
+class Replicas:
+    """Both gateways' databases. The connections are in autocommit mode, and nobody else uses them meanwhile.
+
+    :param active: where writes go on.
+    :param passive_id: node id of the passive gateway.
+    """
+
+    active: Connection
+    passive: Connection
+    scope: Scope
+    passive_id: str
+
+
 def verify(
     active: Connection,
     passive: Connection,
@@ -126,139 +145,182 @@ def verify(
     progress: Callable[[VerifyProgress], None] = lambda _: None,
     chunk: int = CHUNK,
 ) -> VerifyResult:
-    """Compare the shared tables of both gateways.
+    """Compare the shared tables of both gateways. See :class:`Replicas` for the first parameters.
 
-    :param active: where writes go on. Both connections in autocommit mode and used by nobody else meanwhile.
-    :param passive_id: node id of the passive gateway.
     :param chunk: rows of one chunk.
-    :raises DatabaseFailure: one of them fails, or the passive one is still catching up.
-    :raises SchemaMismatch: the passive one lacks a table or column.
+    :raises DatabaseFailure: a connection fails.
+    :raises SchemaMismatch: the passive gateway lacks a table or column.
     """
     begun = time.monotonic()
-    subscriptions = replication_subscriptions.subscriptions(scope)
-    publications = [
-        name for subscription in subscriptions for name in replication_subscriptions.PUBLICATIONS_OF[subscription]
-    ]
-    slots = tuple(replication_subscriptions.slot_of(subscription, passive_id) for subscription in subscriptions)
-    with failures(Sentence("The data cannot be compared")), ThreadPoolExecutor(1) as executor:
-        tables = list(shared_tables(active, publications, scope).values())
-        ours = counterparts(passive, tables)
-        expected = [_expected(active, table) for table in tables]
+    with failures(Sentence("The data cannot be compared")):
+        tables = comparisons(Replicas(active, passive, scope, passive_id), chunk)
+        expected = [_expected(active, comparison.table) for comparison in tables.values()]
         results: list[TableResult] = []
-        for number, table in enumerate(tables):
-            compare = _Comparison(active, passive, table, ours[table.schema, table.name], slots, executor)
-            before, after = sum(result.rows for result in results), sum(expected[number + 1 :])
-            for rows in compare.walk(chunk):
-                here = max(rows, expected[number])
-                done, whole = before + rows, before + here + after
-                progress(VerifyProgress(str(table), number, len(tables), rows, here, done, whole))
-            results.append(compare.result())
+
+        def report(rows: int) -> None:
+            number = len(results)
+            before = sum(result.rows for result in results)
+            here = max(rows, expected[number])
+            total = before + here + sum(expected[number + 1 :])
+            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, here, before + rows, total))
+
+        for comparison in tables.values():
+            results.append(comparison.run(report))
+    unpublished = Sentence("The active gateway does not publish this table.")
+    results += [
+        TableResult(declared.name.removeprefix("public."), problem=unpublished)
+        for declared in scope.shared()
+        if (declared.schema, declared.table) not in tables
+    ]
     return VerifyResult(tuple(results), time.monotonic() - begun)
 
 
-class _Comparison:
-    """The running comparison of one table."""
+def comparisons(replicas: Replicas, chunk: int = CHUNK) -> dict[Name, TableComparison]:
+    """Return a comparison for each table that the active gateway publishes."""
+    tables: dict[Name, TableComparison] = {}
+    for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
+        published = shared_tables(replicas.active, publications, replicas.scope)
+        stored = counterparts(replicas.passive, list(published.values()))
+        declared = shared_tables(replicas.passive, publications, replicas.scope)
+        copied = subscriptions.subscribed(replicas.passive, subscription)
+        for name, table in published.items():
+            comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
+            if not copied.get(name):
+                comparison.obstacle = Sentence("The passive gateway has not copied this table yet.")
+            elif name in declared and not _covers(table, declared[name]):
+                comparison.obstacle = Sentence("The active gateway publishes other rows or columns of this table.")
+    return dict(sorted(tables.items()))
+
+
+def _covers(published: SharedTable, declared: SharedTable) -> bool:
+    """Return whether the active gateway publishes all that the passive one shares. Only that can be read."""
+    columns = {column for column in declared.columns if column in published.every}
+    return published.rows == declared.rows and columns <= set(published.columns)
+
+
+class TableComparison:
+    """The comparison of one table.
+
+    :param table: as the active gateway has it; ``stored``: as the passive one has.
+    :ivar obstacle: why it cannot be compared, if that is known beforehand.
+    """
 
     def __init__(
-        self,
-        active: Connection,
-        passive: Connection,
-        table: SharedTable,
-        here: SharedTable,
-        slots: tuple[str, ...],
-        executor: ThreadPoolExecutor,
+        self, replicas: Replicas, subscription: str, table: SharedTable, stored: SharedTable, chunk: int
     ) -> None:
-        self._active, self._passive = active, passive
-        self._table, self._source, self._mirror = table, Rows(table), Rows(table, here)
-        self._slots = slots
-        self._executor = executor
-        self._rows = self._unsettled = 0
-        self._differing: list[Key] = []
-        self._incomplete = False
+        self.table = table
+        self.obstacle = ""
+        self._active = replicas.active
+        self._passive = replicas.passive
+        self._subscription = subscription
+        # The bulk stream may deliver a commit that stays invisible on the active gateway until the main one confirms.
+        self._slots = [subscriptions.slot_of(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
+        self._source = Rows(table)
+        self._mirror = Rows(table, stored)
+        self._chunk = chunk
+        self._read = digests_of if table.key else bucket_digests
+        self._rows = 0
+        self._unsettled: set[Key] = set()
 
-    def walk(self, chunk: int) -> Iterator[int]:
-        """Compare chunk by chunk; yields the rows that are done."""
-        if not self._table.key:
-            yield from self._whole()
-            return
-        upto: Key | None = None
-        part, here = next_chunk(self._active, self._source, upto, chunk)
-        while not self._incomplete:
-            there = self._executor.submit(digest, self._passive, self._mirror, part)
-            upto = part.upto
-            # The active gateway reads the next chunk while the passive one reads this.
-            following = next_chunk(self._active, self._source, upto, chunk) if upto is not None else None
-            if there.result() != here:
-                self._compare(part)
-            self._rows += here.rows
-            yield self._rows
-            if following is None:
-                return
-            part, here = following
-
-    def result(self) -> TableResult:
-        self._differing.sort()
+    def run(self, report: Callable[[int], None]) -> TableResult:
+        """Compare the table, up to :data:`MAX_KEYS` differences. ``report`` gets the rows that are done."""
+        keys: set[Key] = set()
+        problem = self.obstacle
+        if not problem:
+            try:
+                with failures(Sentence("The table cannot be read")), closing(self.differences(report)) as differences:
+                    for key in differences:
+                        keys.add(key if self.table.key else ())
+                        if len(keys) > MAX_KEYS:
+                            break
+            except DatabaseFailure as error:
+                if self._active.closed or self._passive.closed:
+                    raise
+                problem = error.message
         return TableResult(
-            str(self._table), self._rows, self._table.key, tuple(self._differing), self._incomplete, self._unsettled
+            str(self.table),
+            self._rows,
+            self.table.key,
+            differing=tuple(sorted(keys)[:MAX_KEYS]),
+            incomplete=len(keys) > MAX_KEYS,
+            unsettled=len(self._unsettled),
+            problem=problem,
         )
 
-    def _whole(self) -> Iterator[int]:
-        """Compare a table without key."""
-        for _ in range(ROUNDS):
-            before = digest(self._active, self._source, Range())
-            self._wait_for_apply()
-            there = digest(self._passive, self._mirror, Range())
-            after = digest(self._active, self._source, Range())
-            self._rows = after.rows
-            if there in (before, after):
-                break
-            if before == after:
-                self._differing.append(())
-                break
-            time.sleep(PAUSE_S)
-        else:
-            self._unsettled = 1
-        yield self._rows
+    def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
+        """Yield the key of each row that differs, or the number of each bucket. A key may come twice.
 
-    def _compare(self, part: Range) -> None:
-        """Find the rows of a chunk that really differ."""
-        other = self._executor.submit(row_digests, self._passive, self._mirror, part)
-        here = row_digests(self._active, self._source, part)
-        open_keys = differing(here, other.result())
-        for number in range(ROUNDS):
-            if not open_keys:
-                return
-            if len(open_keys) > MAX_KEYS:
-                open_keys = set(sorted(open_keys)[: MAX_KEYS + 1])
-            time.sleep(PAUSE_S if number else 0)
-            open_keys = self._settle(open_keys)
-            if len(self._differing) > MAX_KEYS:
-                self._incomplete = True
-                del self._differing[MAX_KEYS:]
-                return
-        self._unsettled += len(open_keys)
+        :raises DatabaseFailure: the passive gateway does not catch up.
+        """
+        batch: set[Key] = set()
+        with closing(self._suspects(report)) as suspects:
+            for key in suspects:
+                batch.add(key)
+                if len(batch) >= self._chunk:
+                    yield from self._settle(batch)
+                    batch = set()
+        yield from self._settle(batch)
 
-    def _settle(self, keys: Collection[Key]) -> set[Key]:
-        """Read rows again, and return the keys that are still undecided."""
-        before = digests_of(self._active, self._source, keys)
-        self._wait_for_apply()
-        there = digests_of(self._passive, self._mirror, keys)
-        after = digests_of(self._active, self._source, keys)
-        left = set()
-        for key in keys:
-            values = before.get(key), after.get(key)
-            if there.get(key) in values:
-                continue
-            if values[0] == values[1]:
-                self._differing.append(key)
-            else:
-                left.add(key)
-        return left
+    def _suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+        """Yield the keys that do not match at the first reading."""
+        if not self.table.key:
+            self._rows = digest(self._active, self._source, Range()).rows
+            yield from differing(
+                bucket_digests(self._active, self._source), bucket_digests(self._passive, self._mirror)
+            )
+            report(self._rows)
+            return
+        part, active = next_chunk(self._active, self._source, None, self._chunk)
+        with ThreadPoolExecutor(1) as executor:
+            while True:
+                passive = executor.submit(digest, self._passive, self._mirror, part)
+                # The active gateway reads the next chunk while the passive one reads this.
+                following = part.upto and next_chunk(self._active, self._source, part.upto, self._chunk)
+                if passive.result() != active:
+                    yield from self._mismatches(part)
+                self._rows += active.rows
+                report(self._rows)
+                if not following:
+                    return
+                part, active = following
+
+    def _mismatches(self, part: Range) -> Iterator[Key]:
+        """Yield the keys of a range that do not match. On the passive gateway it may have any number of rows."""
+        unmatched = row_digests(self._active, self._source, part)
+        with self._passive.cursor("hsmx_verify", withhold=True) as cursor:
+            cursor.itersize = CHUNK
+            for *key, value in cursor.execute(_digest_query(self._mirror, _where(self._mirror, part))):
+                if unmatched.pop(tuple(key), None) != value:
+                    yield tuple(key)
+        yield from unmatched
+
+    def _settle(self, suspects: set[Key]) -> list[Key]:
+        """Read suspects again, and return those that differ."""
+        active_values: dict[Key, set[int | None]] = defaultdict(set)
+        passive_values: dict[Key, set[int | None]] = defaultdict(set)
+        for number in range(ROUNDS + 1):
+            if not suspects:
+                break
+            if number:  # the first reading clears most suspects without a wait
+                time.sleep(ROUND_INTERVAL_S)
+                self._wait_for_apply()
+            before = self._read(self._active, self._source, suspects)
+            passive = self._read(self._passive, self._mirror, suspects)
+            suspects = {key for key in suspects if passive.get(key) != before.get(key)}
+            after = self._read(self._active, self._source, suspects) if suspects else {}
+            for key in suspects:
+                active_values[key] |= {before.get(key), after.get(key)}
+                if number:
+                    passive_values[key].add(passive.get(key))
+            suspects = {key for key in suspects if passive.get(key) not in active_values[key]}
+        unsettled = {key for key in suspects if len(passive_values[key]) > 1}
+        self._unsettled |= unsettled
+        return sorted(suspects - unsettled)
 
     def _wait_for_apply(self) -> None:
         position = fetch_one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
-        deadline = time.monotonic() + MAX_APPLY_S
-        while (lacking := fetch_one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
+        deadline = time.monotonic() + APPLY_TIMEOUT_S
+        while (lacking := fetch_one(self._active, _LACKING, position, self._slots)) is None or lacking > 0:
             if time.monotonic() > deadline:
                 size = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
                 behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
@@ -266,6 +328,10 @@ class _Comparison:
                     behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
                 )
             time.sleep(0.005)
+        # After a failover the slot is advanced without anything being applied.
+        streams = subscriptions.streams(self._passive)
+        if not any(stream.enabled and stream.name == self._subscription for stream in streams):
+            raise DatabaseFailure(Sentence("Replication stopped during the comparison."), Sentence("Try again later."))
 
 
 # Digests -----------------------------------------------------------------------------------------------------------
@@ -301,7 +367,7 @@ def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
 
 def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
     """Return the digest of each row of a range."""
-    return _digests(connection, rows, sql.SQL("WHERE {}").format(_in(rows, part)))
+    return _digests(connection, rows, _where(rows, part))
 
 
 def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
@@ -315,14 +381,33 @@ def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Dig
     )
 
 
+def bucket_digests(connection: Connection, rows: Rows, buckets: Collection[Key] | None = None) -> Digests:
+    """Return the digest of each of these buckets that has rows; None: of all. It reads the whole table."""
+    query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
+    totals = connection.execute(query.format(BUCKETS - 1, _row_digest(rows), rows.source))
+    digests: Digests = {(str(bucket),): int(total) for bucket, total in totals}
+    return digests if buckets is None else {key: digests[key] for key in buckets if key in digests}
+
+
 def differing(left: Digests, right: Digests) -> set[Key]:
     """Return the keys that only one gateway has, or whose rows differ."""
     return {key for key, _ in left.items() ^ right.items()}
 
 
 def _digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
-    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(_key_texts(rows), _row_digest(rows), rows.source, which)
-    return {tuple(key): value for *key, value in connection.execute(query)}
+    digests: Digests = {}
+    for *key, value in connection.execute(_digest_query(rows, which)):
+        # A table that has lost its unique index may have a key twice.
+        digests[tuple(key)] = digests.get(tuple(key), 0) + value
+    return digests
+
+
+def _digest_query(rows: Rows, which: sql.Composed) -> sql.Composed:
+    return sql.SQL("SELECT {}, {} FROM {} AS t {}").format(_key_texts(rows), _row_digest(rows), rows.source, which)
+
+
+def _where(rows: Rows, part: Range) -> sql.Composed:
+    return sql.SQL("WHERE {}").format(_in(rows, part))
 
 
 def _row_digest(rows: Rows) -> sql.Composed:
@@ -346,46 +431,3 @@ def _expected(connection: Connection, table: SharedTable) -> int:
     oids = [relation.oid for relation in table.relations if not relation.partitioned]
     query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
     return int(fetch_one(connection, query, oids) or 0)
-
-
-class Verifying(BackgroundTask):
-    """Runs :func:`verify` in the background."""
-
-    def __init__(self) -> None:
-        super().__init__("verify", under_way=False, error="", began_at="", ended_at="", progress=None, result=None)
-
-    def begin(
-        self, active: Callable[[], Connection], passive: Callable[[], Connection], scope: Scope, passive_id: str
-    ) -> dict[str, Any]:
-        def compare() -> dict[str, Any]:
-            with active() as there, passive() as here:
-                return {"result": _plain(verify(there, here, scope, passive_id, progress=self._report))}
-
-        self._start(compare)
-        return self.state()
-
-    def _report(self, progress: VerifyProgress) -> None:
-        took_s, left_s = time.monotonic() - self._began, self._left_s(progress.all_rows, progress.all_expected)
-        self._update(progress={**vars(progress), "took_s": round(took_s, 1), "left_s": left_s})
-
-
-def _plain(result: VerifyResult) -> dict[str, Any]:
-    tables, left = [], KEYS_BYTES
-    for table in result.tables:
-        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in table.differing[:KEYS_SHOWN]]
-        while keys and len(json.dumps(keys)) > left:
-            keys.pop()
-        left -= len(json.dumps(keys)) if keys else 0
-        tables.append(
-            {
-                "table": table.table,
-                "rows": table.rows,
-                "equal": table.equal,
-                "key_columns": list(table.key_columns),
-                "differing": keys,
-                "differing_rows": len(table.differing),
-                "unsettled": table.unsettled,
-                "incomplete": table.incomplete,
-            }
-        )
-    return {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}

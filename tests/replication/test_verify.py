@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from itertools import cycle
+from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.replication import access, repair
 from flask_hsmx_cluster.replication import verify as verify_module
+from flask_hsmx_cluster.replication.connections import connect
+from flask_hsmx_cluster.replication.names import PEER_ROLE
+from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.verify import VerifyProgress
+from flask_hsmx_cluster.replication.verify import Replicas, TableResult, VerifyProgress
 
 from .conftest import Pair
 from .gateways import TwoGateways
@@ -22,6 +28,14 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
     two = TwoGateways(pair)
     yield filled(two)
     two.close()
+
+
+def result_of(two: TwoGateways, name: str, **parameters: Any) -> TableResult:
+    return next(table for table in two.verify(two.a, two.b, **parameters).tables if table.table == name)
+
+
+def one_table(pair: Pair, definition: str) -> TwoGateways:
+    return TwoGateways(pair, definition, Scope((TableScope("public", "note", "shared"),)))
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
@@ -115,9 +129,11 @@ def test_a_passive_gateway_that_does_not_stream_is_waited_for_or_said_to_catch_u
     """Its slots are idle then. That was taken for "has everything", and the data for different."""
     two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     two.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
-    monkeypatch.setattr(verify_module, "MAX_APPLY_S", 0.2)
-    with pytest.raises(ClusterError, match=r"still catching up \(\d+ bytes left"):
-        two.verify(two.a, two.b)
+    monkeypatch.setattr(verify_module, "APPLY_TIMEOUT_S", 0.2)
+    voucher = result_of(two, "voucher")
+    assert "still catching up" in voucher.problem
+    assert not voucher.differing
+    assert not voucher.equal
     monkeypatch.undo()
     release = threading.Timer(0.5, lambda: two.b.execute("ALTER SUBSCRIPTION hsmx_cluster ENABLE"))
     release.start()
@@ -153,3 +169,123 @@ def test_a_function_of_the_hosts_with_a_name_of_postgresqls_own_is_not_called(tw
         )
     assert two.verify(two.a, two.b).equal
     assert two.a.execute("SELECT role FROM seen") == two.b.execute("SELECT role FROM seen") == []
+
+
+def test_a_difference_is_found_among_the_suspects_that_another_collation_makes(pair: Pair) -> None:
+    two = one_table(pair, 'CREATE TABLE note (code text COLLATE "C" PRIMARY KEY)')
+    two.b.execute('ALTER TABLE note ALTER code TYPE text COLLATE "de-x-icu"')
+    two.a.execute(
+        "INSERT INTO note SELECT CASE mod(n, 2) WHEN 0 THEN upper(md5(n::text)) ELSE md5(n::text) END "
+        "FROM generate_series(1, 30000) n"
+    )
+    two.settle(two.a, two.b)
+    assert result_of(two, "note").equal
+    missing = two.b.execute("DELETE FROM note WHERE code IN ((SELECT max(code) FROM note), md5('7')) RETURNING code")
+    assert result_of(two, "note").differing == tuple(sorted(missing))
+    two.close()
+
+
+def test_a_key_that_the_passive_gateway_has_twice_differs(two: TwoGateways) -> None:
+    two.b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey; INSERT INTO log VALUES (3, 'line')")
+    assert result_of(two, "log").differing == (("3",),)
+
+
+def test_the_servers_ways_of_writing_values_neither_hide_nor_make_a_difference(pair: Pair) -> None:
+    two = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
+    two.a.execute("INSERT INTO note VALUES (1, 1.0 / 3, now(), 12.5)")
+    two.settle(two.a, two.b)
+    for gateway, zone in ((two.a, "America/Lima"), (two.b, "Asia/Kolkata")):
+        database = gateway.connection.info.dbname
+        gateway.execute(f"ALTER DATABASE {database} SET extra_float_digits = -10")
+        gateway.execute(f"ALTER DATABASE {database} SET TimeZone = '{zone}'")
+    assert result_of(two, "note").equal
+    two.b.execute("UPDATE note SET rate = rate + 1e-15")
+    assert result_of(two, "note").differing == (("1",),)
+    two.close()
+
+
+def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other_table(two: TwoGateways) -> None:
+    two.a.execute("ALTER PUBLICATION hsmx_cluster DROP TABLE room, guest")
+    two.a.execute("ALTER PUBLICATION hsmx_cluster ADD TABLE guest (id)")
+    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    with connect(two.a.server.dsn) as active, connect(two.b.server.dsn) as passive:
+        access.grant_shared(active)
+        active.execute(f"REVOKE ALL ON public.stay FROM {PEER_ROLE}; SET ROLE {PEER_ROLE}")
+        tables = verify_module.verify(active, passive, two.scope, two.b.id).tables
+    assert {table.table for table in tables if table.problem} == {"room", "guest", "stay"}
+    assert {table.table for table in tables if not table.equal} == {"room", "guest", "stay", "voucher"}
+
+
+@pytest.mark.parametrize(
+    ("active_values", "passive_values", "differing", "unsettled"),
+    [
+        pytest.param([1], [2, 2, 2, 1], (), 0, id="changed and changed back between two readings"),
+        pytest.param(range(100), range(100, 200), (), 1, id="written all the time"),
+        pytest.param(range(100), [None], (("9",),), 0, id="written all the time, and missing"),
+    ],
+)
+def test_a_row_that_is_being_written_differs_only_if_the_passive_gateway_does_not_follow(
+    two: TwoGateways,
+    monkeypatch: pytest.MonkeyPatch,
+    active_values: Any,
+    passive_values: Any,
+    differing: Any,
+    unsettled: int,
+) -> None:
+    readings = {two.a.connection.info.port: cycle(active_values), two.b.connection.info.port: cycle(passive_values)}
+    assert len(readings) == 2
+    monkeypatch.setattr(verify_module, "digests_of", lambda server, *_: {("9",): next(readings[server.info.port])})
+    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    voucher = result_of(two, "voucher")
+    assert (voucher.differing, voucher.unsettled) == (differing, unsettled)
+
+
+def repaired(two: TwoGateways) -> repair.Repair:
+    """Repair as the worker does, and resync as the agent then does."""
+    with connect(two.a.server.dsn) as active, connect(two.b.server.dsn) as passive:
+        result = two.verify(two.a, two.b)
+        outcome = repair.quarantine_differences(Replicas(active, passive, two.scope, two.b.id), result)
+        two.rejoin(two.b, two.a, Fork(1, "0/0", "0/0", "0/0"))
+        repair.wait_for_resync(passive)
+    return outcome
+
+
+def kept_values(two: TwoGateways, table: str, column: str) -> list[Any]:
+    return sorted(row.new_row[column] or "" for row in two.b.quarantine() if row.table_name == table and row.new_row)
+
+
+def test_a_repair_brings_the_active_gateways_rows_and_quarantines_the_others(
+    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verify_module, "MAX_KEYS", 5)
+    monkeypatch.setattr(repair, "MAX_DIRTY_KEYS", 10)
+    two.b.execute(f"""
+        UPDATE voucher SET code = 'other' WHERE id = 9; DELETE FROM voucher WHERE id = 50;
+        INSERT INTO voucher VALUES (99, 'code50'); UPDATE guest SET name = 'Wrong' WHERE id = '{G1}';
+        UPDATE log SET line = 'bent'""")
+    assert set(repaired(two).tables) == {"voucher", "guest", "log"}
+    assert two.verify(two.a, two.b).equal
+    assert kept_values(two, "voucher", "code") == ["code50", "other"]
+    assert kept_values(two, "guest", "name") == ["Wrong"]
+    assert kept_values(two, "log", "line") == ["bent"] * 20
+    assert two.b.execute("SELECT local_note FROM guest WHERE id = %s", G1) == [("b Ann",)]
+    assert two.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
+
+
+def test_a_repair_of_a_table_without_key_quarantines_the_surplus_row(pair: Pair) -> None:
+    two = one_table(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL")
+    two.a.execute("INSERT INTO note VALUES ('a'), ('b')")
+    two.settle(two.a, two.b)
+    two.b.execute("INSERT INTO note VALUES ('a')")
+    assert repaired(two) == repair.Repair(("note",), 1)
+    assert two.b.execute("SELECT line FROM note ORDER BY 1") == [("a",), ("b",)]
+    two.close()
+
+
+def test_a_gateway_that_has_become_active_is_not_repaired(two: TwoGateways) -> None:
+    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    result = two.verify(two.a, two.b)
+    two.promote(two.b, two.a)
+    with pytest.raises(ClusterError, match="does not replicate"):
+        repair.quarantine_differences(Replicas(two.a.connection, two.b.connection, two.scope, two.b.id), result)
+    assert two.b.quarantine() == ()

@@ -54,6 +54,34 @@ def test_differences_are_named(client: Any, formed: FakeAgent) -> None:
     assert "hsmx_cluster.incarnation" in page, "the cluster's own tables are named if they differ"
 
 
+def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared()
+    formed.verified["result"]["equal"] = False
+    formed.verified["result"]["tables"][0] |= {"equal": False, "problem": "It is locked."}
+    page = shown(client)
+    assert "Could not tell: no difference was found" in page
+    assert "could not tell: It is locked." in page
+    assert "/verify/repair" not in page
+
+
+def test_a_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared("public.voucher")
+    assert "/verify/repair" in shown(client)
+    assert client.post(PAGE + "/repair").status_code == 303
+    assert "Replacing the rows that differ." in shown(client)
+    formed.verified = {**compared(), "repaired": {"tables": ["voucher"], "quarantined": 2}}
+    page = shown(client)
+    assert "Repaired from the active gateway: voucher. Changes moved to quarantine: 2." in page
+    assert "/verify/repair" not in page
+
+
+def test_a_difference_from_before_a_restart_can_be_repaired(client: Any, formed: FakeAgent) -> None:
+    formed.verified |= {"differing_tables": ["voucher"]}
+    page = shown(client)
+    assert "different rows in these tables: voucher." in page
+    assert "/verify/repair" in page
+
+
 def test_a_failed_comparison_and_a_gateway_that_is_away(client: Any, formed: FakeAgent) -> None:
     formed.verified = {**compared(), "result": None, "error": "The connection is gone."}
     assert "The last comparison failed: The connection is gone." in shown(client)

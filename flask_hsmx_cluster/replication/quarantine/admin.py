@@ -2,28 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 
-from ... import user
+from ... import user, values
 from ...agent.cluster import Cluster
 from ...agent.manager import Manager
 from ...agent.scheduler import Periodic
 from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
+from ...linux.clock import boot_time_s
 from ...peer.rpc import PeerRPC
+from ...readiness import Proof
 from ...sentence import Sentence
 from ...values import Constraint, Json, between, matches, max_length
 from ...verbs import MAX_ROWS
 from .. import peer_replies
+from ..differences import DifferenceMonitor, Findings
 from ..events import events_between
 from ..peer_replies import record
 from .bulk import ACTIONS, BulkActions, BulkJob, event
 from .filter import STATES, VALUES, Filter
 from .label import name_of
 
-#: Interval between requests for the peer's quarantine count, s.
+#: Interval between requests for the peer's quarantine count and findings, s.
 PEER_INTERVAL_S = 10.0
 EVENTS_INTERVAL_S = 1.0
 #: Timeout of a request that involves the peer's database, s.
@@ -71,11 +74,13 @@ class DataAdmin(Manager):
         self._before: Json | None = None
         self._verified_by = ""
         self._peer_waiting: tuple[str, int] | None = None
+        self._differences = DifferenceMonitor(cluster)
         self._bulk = BulkJob(BulkActions(link.ask, self._reapply_some, self._record_bulk))
         nested_s = PEER_TIMEOUT_S / 2  # these requests may be sent while one from the peer is being served
         self._requests = {
-            "data_look": _Request(lambda: link.ask("look"), _NOTHING, peer_replies.LOOK),
+            "data_look": _Request(self._report, _NOTHING, peer_replies.LOOK),
             "data_verify": _Request(self._verify, _NOTHING, peer_replies.COMPARISON),
+            "data_repair": _Request(lambda: self._verify("repair"), _NOTHING, peer_replies.COMPARISON),
             "data_make": _Request(self._make, _CHANGE, Any, repeatable=False, timeout_s=nested_s),
             "data_make_some": _Request(self._make_some, _ROWS, peer_replies.MADE, repeatable=False, timeout_s=nested_s),
             "data_quarantine": _Request(self._page, _PAGE, peer_replies.PAGE),
@@ -104,19 +109,29 @@ class DataAdmin(Manager):
         }
 
     def record_events(self) -> str:
-        """Record the changes since the previous call as events."""
+        """Record the changes since the previous call as events, and start a comparison that is due."""
         seen = self._look()
         if not seen or not seen.get("following"):
             return Sentence("no report yet")
         before, self._before = self._before, seen
         found = events_between(before, seen, self._peer_name()) if before is not None else []
         for change in found:
-            with user.acting(self._verified_by if change.kind.startswith("verif") else ""):
+            with user.acting(self._verified_by if change.kind.startswith(("verif", "data_repaired")) else ""):
                 self._cluster.store.record(change.kind, change.severity, change.text, change.evidence)
+        self._differences.observe(seen["verify"])
+        self._compare_if_due(seen)
         return Sentence("events: %(n)s", n=len(found))
 
+    def _compare_if_due(self, seen: Json) -> None:
+        now = boot_time_s()
+        following = self._cluster.role() == "passive" and seen.get("follows") and not seen["following"]["under_way"]
+        if self._differences.is_due(bool(following), now) and not seen["verify"]["under_way"]:
+            self._differences.note_start(now)
+            self._verify("scheduled")
+
     def ask_peer(self) -> str:
-        """Fetch the number of rows that wait in the peer's quarantine."""
+        """Fetch the number of rows that wait in the peer's quarantine, and what its comparisons have found."""
+        self._differences.maintain()
         peer = self._peer_id()
         if not peer or not self.shared:
             self._peer_waiting = None
@@ -124,9 +139,14 @@ class DataAdmin(Manager):
         try:
             seen = self._rpc.ask("data_look", 5.0)
             self._peer_waiting = peer, peer_replies.read(_Number, seen.get("quarantined"))
+            self._merge_findings(seen)
         except ClusterError as error:
             return error.message
         return Sentence("Now in quarantine: %(n)s", n=self._peer_waiting[1])
+
+    def _merge_findings(self, report: Json) -> None:
+        if "findings" in report:  # versions before 0.3 keep none
+            self._differences.merge(peer_replies.read(Findings, report["findings"]))
 
     # -- what is shown ----------------------------------------------------------------------------------------
 
@@ -144,7 +164,19 @@ class DataAdmin(Manager):
         return [{"node": node.node_id, "name": node.name, "waiting": waiting[node.node_id]} for node in nodes]
 
     def alarms(self) -> list[Alarm]:
-        """Return an alarm for each gateway that has rows waiting."""
+        """Return the alarms of the comparison, and one for each gateway that has rows waiting."""
+        return [*self._differences.alarms(), *self._quarantine_alarms()]
+
+    def proofs(self) -> Iterable[Proof]:
+        return self._differences.proofs()
+
+    def comparison(self) -> Json:
+        """Return the state of the passive gateway's comparison, and the tables that are known to differ."""
+        report = self.ask_passive("data_look")
+        self._merge_findings(report)
+        return {**report["verify"], "differing_tables": list(self._differences.findings.tables)}
+
+    def _quarantine_alarms(self) -> list[Alarm]:
         return [
             Alarm(
                 f"quarantine_{gateway['node'][:8]}",
@@ -185,9 +217,14 @@ class DataAdmin(Manager):
 
     # -- on this gateway --------------------------------------------------------------------------------------
 
-    def _verify(self) -> Json:
+    def _report(self) -> Json:
+        seen = self._link.ask("look")
+        self._differences.observe(seen["verify"])
+        return {**seen, "findings": values.write(self._differences.findings)}
+
+    def _verify(self, mode: str = "requested") -> Json:
         self._verified_by = user.current()
-        return self._link.ask("verify")
+        return self._link.ask("verify", mode=mode)
 
     def _page(self, limit: int, **only: Any) -> Json:
         return self._link.ask("quarantine", names=self._names(), limit=min(max(1, limit), MAX_ROWS), **only)
@@ -305,7 +342,10 @@ class DataVerbs:
         return self._shared().ask_passive("data_verify")
 
     def verified(self) -> Json:
-        return dict(self._shared().ask_passive("data_look")["verify"])
+        return self._shared().comparison()
+
+    def repair_data(self) -> Json:
+        return self._shared().ask_passive("data_repair")
 
     def quarantine(self, **only: Any) -> Json:
         return self._shared().page(Filter(**only))

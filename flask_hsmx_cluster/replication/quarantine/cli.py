@@ -15,6 +15,7 @@ from ...translate import format_time
 from ...values import Json
 from ...verbs import VERBS
 from ..cli import database
+from ..verdict import overall_verdict, table_verdict
 from . import text as quarantine_words
 from .filter import ROW_STATES, Filter
 
@@ -26,31 +27,47 @@ _ROW_ID = int_range(VERBS["quarantine_row"].arguments["row_id"])
 
 
 @command
-def verify(as_json: bool) -> None:
+@click.option("--repair", is_flag=True, help="Replace the passive gateway's differing rows. They go to quarantine.")
+def verify(repair: bool, as_json: bool) -> None:
     """Compare the data of both gateways.
 
-    Writes are not blocked. Exits with 1 if the shared tables differ.
+    Writes are not blocked. Exits with 1 unless every shared row was seen to be equal.
     """
-    found = call("verify")
-    while found["under_way"]:
-        if found["progress"] and not as_json:
-            say(quarantine_words.progress(found).text, err=True)
+    state = call("repair_data" if repair else "verify")
+    while state["under_way"]:
+        if state["progress"] and not as_json:
+            say(quarantine_words.progress(state).text, err=True)
         time.sleep(VERIFY_LOOK_INTERVAL_S)
-        found = call("verified")
-    if found["error"]:
-        raise RequestRefused(found["error"], "Check that PostgreSQL is running on both gateways.")
-    result = found["result"]
+        state = call("verified")
+    if state["result"] is None:
+        raise RequestRefused(
+            state["error"] or "The comparison was interrupted.",
+            state.get("remedy") or "Check that PostgreSQL is running on both gateways.",
+        )
+    result = state["result"]
+    repaired = state.get("repaired")
     if as_json:
-        print_json(result)
+        print_json({**result, "repaired": repaired} if repair else result)
     else:
-        for table in result["tables"]:
-            if table["equal"] and quarantine_words.own(table):
-                continue
-            keys = "; ".join(",".join(key) for key in table["differing"])
-            say(f"{'=' if table['equal'] else '≠'} {table['table']}: {table['rows']} {keys}".rstrip())
-        say("Both gateways have the same data." if result["equal"] else "The data differs.")
+        if repaired:
+            say(quarantine_words.repair_summary(repaired))
+        _print_comparison(result)
     if not result["equal"]:
         sys.exit(1)
+
+
+def _print_comparison(result: Json) -> None:
+    for table in result["tables"]:
+        if table["equal"] and quarantine_words.own(table):
+            continue
+        verdict = table_verdict(table)
+        keys = "; ".join(",".join(key) for key in table["differing"])
+        detail = f"({quarantine_words.outcome(table)})" if verdict == "unknown" else keys
+        say(f"{quarantine_words.SIGNS[verdict]} {table['table']}: {table['rows']} {detail}".rstrip())
+    if (verdict := overall_verdict(result)) == "different":
+        say("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
+    else:
+        say(quarantine_words.headline(verdict))
 
 
 def on_gateway(function: Function) -> Function:

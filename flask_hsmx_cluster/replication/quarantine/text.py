@@ -16,6 +16,7 @@ from ...text import status as words
 from ...text.status import size
 from ...translate import format_time, ngettext, number
 from ...translate import gettext as _
+from ..verdict import Verdict
 from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, VALUES, Filter
 from .filter import STATES as STATES  # for the templates
 from .label import name_of
@@ -146,6 +147,9 @@ def _cell_of(row: Values | None, column: str) -> str:
 
 # ---- comparing ----
 
+#: The sign of each verdict.
+SIGNS = {"equal": "=", "different": "≠", "unknown": "?"}
+
 
 @dataclass(frozen=True)
 class Comparison:
@@ -163,7 +167,8 @@ def progress(state: dict[str, Any]) -> Comparison:
     """Describe a running comparison."""
     step = state["progress"]
     if step is None:
-        return Comparison(_("Starting."), 0, 0)
+        repairing = state.get("mode") == "repair"
+        return Comparison(_("Replacing the rows that differ.") if repairing else _("Starting."), 0, 0)
     text = _(
         "Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows in total.",
         n=step["tables_done"] + 1,
@@ -182,7 +187,9 @@ def outcome(table: dict[str, Any]) -> str:
     if table["equal"]:
         return _("equal")
     found = []
-    if differing := table.get("differing_rows", len(table["differing"])):
+    if table["differing"] == [[]]:  # it has no key
+        found.append(_("some rows differ"))
+    elif differing := table.get("differing_rows", len(table["differing"])):
         found.append(ngettext("%(n)s row differs", "%(n)s rows differ", differing))
     if table["incomplete"]:
         found.append(_("the rest was not compared"))
@@ -194,7 +201,27 @@ def outcome(table: dict[str, Any]) -> str:
                 table["unsettled"],
             )
         )
+    if problem := table.get("problem"):
+        found.append(_("could not tell: %(why)s", why=_(problem)))
     return ", ".join(found)
+
+
+def headline(verdict: Verdict) -> str:
+    """Describe the result for all tables."""
+    return {
+        "equal": _("Both gateways have the same data."),
+        "different": _("The data of the two gateways differs."),
+        "unknown": _("Could not tell: no difference was found, but not every row could be compared."),
+    }[verdict]
+
+
+def repair_summary(repaired: dict[str, Any]) -> str:
+    """Describe a repair."""
+    return _(
+        "Repaired from the active gateway: %(tables)s. Changes moved to quarantine: %(n)s.",
+        tables=words.visible(", ".join(repaired["tables"])),
+        n=number(repaired["quarantined"]),
+    )
 
 
 def own(table: dict[str, Any]) -> bool:

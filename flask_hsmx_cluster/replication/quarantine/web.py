@@ -19,6 +19,7 @@ from ...web import forms
 from ...web.access import needs
 from ...web.form_fields import required
 from ...web.page import Answer, call, demand, json_error, page, show_message
+from ..verdict import overall_verdict, table_verdict
 from . import text as quarantine_words
 from .filter import Filter
 
@@ -52,6 +53,7 @@ def register(blueprint: Blueprint) -> None:
         ("/quarantine/reapply", reapply, "POST"),
         ("/verify", verify_page, "GET"),
         ("/verify", verify, "POST"),
+        ("/verify/repair", repair_data, "POST"),
         ("/verify/progress", verify_progress, "GET"),
         ("/aside", aside, "GET"),
         ("/aside/delete", aside_delete_page, "GET"),
@@ -247,6 +249,14 @@ def verify() -> Answer:
     return redirect(url_for(".verify_page"), 303)
 
 
+@needs("administer")
+def repair_data() -> Answer:
+    """Begin to repair the rows that differ."""
+    demand(forms.ActionForm())
+    call("repair_data")
+    return redirect(url_for(".verify_page"), 303)
+
+
 @needs("view")
 def verify_progress() -> Answer:
     """Return the part of the page that changes."""
@@ -256,8 +266,12 @@ def verify_progress() -> Answer:
 def _comparison() -> dict[str, Any]:
     state, problem = _try_call("verified")
     going = quarantine_words.progress(state) if state and state["under_way"] else None
+    verdict = overall_verdict(state["result"]) if state and state["result"] else None
     return {
         "compared": state,
+        "verdict": verdict,
+        "table_verdict": table_verdict,
+        "differs": verdict == "different" or bool(state and state.get("differing_tables")),
         "going": going,
         "problem": problem,
         "say": quarantine_words,

@@ -4,9 +4,13 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow, verify
+from flask_hsmx_cluster.replication import follow, verify, verify_task
 from flask_hsmx_cluster.replication.catalog import SchemaMismatch
 from tests.waiting import within
+
+
+def connect(_name):
+    return MagicMock()
 
 
 def outcome(task, *arguments):
@@ -16,13 +20,33 @@ def outcome(task, *arguments):
 
 
 def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
-    monkeypatch.setattr(verify, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
-    task = verify.Verifying()
-    failed, done = (outcome(task, MagicMock, MagicMock, None, "") for _ in range(2))
+    monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
+    task = verify_task.Verifying()
+    failed, done = (outcome(task, connect, connect, None, "") for _ in range(2))
     assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
     assert (failed["result"], failed["under_way"]) == (None, False)
     assert done["result"]["equal"] and done["began_at"] and done["ended_at"] and not done["error"]
-    assert set(failed) == set(done) == {"under_way", "error", "began_at", "ended_at", "progress", "result"}
+    assert set(failed) == set(done) >= {"under_way", "error", "began_at", "ended_at", "progress", "result"}
+    assert done["ended_s"] > failed["ended_s"]
+
+
+def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeypatch):
+    runs = []
+    step = verify.VerifyProgress("voucher", 0, 1, 1, 2, 1, 2)
+
+    def compare(*_, progress):
+        runs.append(task.state()["mode"])
+        progress(step)
+        return verify.VerifyResult((), float(len(runs)))
+
+    monkeypatch.setattr(verify_task, "verify", compare)
+    monkeypatch.setattr(verify_task, "REST_FACTOR", 1e9)
+    task = verify_task.Verifying()
+    task.begin(connect, connect, None, "", "scheduled")
+    assert within(10, lambda: task.state()["progress"])
+    assert task.begin(connect, connect, None, "", "scheduled")["progress"]
+    assert outcome(task, connect, connect, None, "")["result"]["seconds"] == 2.0
+    assert runs == ["scheduled", "requested"]
 
 
 @pytest.mark.parametrize(

@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
-from flask_hsmx_cluster.replication import verify
 from flask_hsmx_cluster.replication.events import events_between
 from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify_task import result_as_json
 
 
 def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     keys = tuple((f"{number:04}" + "\U0001f600" * 500, "é" * 500) for number in range(1000))
     tables = tuple(TableResult(f"public.t{n}", 1000, ("a", "b"), keys, False, 0) for n in range(300))
-    told = verify._plain(VerifyResult(tables, 1.0))
+    told = result_as_json(VerifyResult(tables, 1.0))
     assert len(json.dumps(told)) < MAX_MESSAGE / 2
     assert told["tables"][0]["differing"][0][0].startswith("0000") and len(told["tables"][0]["differing"]) > 5
     looks = [
@@ -24,3 +24,14 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
     assert found.evidence[-2] == "public.t19: rows that differ: 1,000" and sum(map(len, found.evidence)) < 10_000
     assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])
+
+
+def test_rows_that_could_not_be_compared_are_neither_equal_nor_different() -> None:
+    tables = (TableResult("a"), TableResult("b", unsettled=1), TableResult("c", problem="It is locked."))
+    result = result_as_json(VerifyResult(tables, 1.0))
+    assert (result["equal"], result["verdict"]) == (False, "unknown")
+    assert [table["verdict"] for table in result["tables"]] == ["equal", "unknown", "unknown"]
+    following = {"error": "", "under_way": False, "total": 0}
+    ended = {"following": following, "verify": {"ended_at": "2030", "result": result}}
+    (event,) = events_between({"following": following}, ended, "gw-b")
+    assert (event.kind, event.severity, event.evidence[-1]) == ("verify_undecided", "info", "c: It is locked.")

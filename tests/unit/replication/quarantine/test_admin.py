@@ -150,6 +150,8 @@ class Two:
         heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
         cluster: Any = SimpleNamespace(
             node_id=node,
+            config=SimpleNamespace(state_dir="/nonexistent"),
+            foreign=False,
             heads=lambda: heads,
             role=lambda: "active" if node == active else "passive",
             store=SimpleNamespace(record=lambda *words: self.events.append((node, *words))),

@@ -1,0 +1,153 @@
+"""Runs a comparison, or a repair between two comparisons, in the background, and reports it as JSON."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import asdict
+from typing import Any, Final, Literal, get_args
+
+from ..linux.clock import boot_time_s
+from ..values import Json
+from . import repair
+from .connections import Connection
+from .names import FOLLOWING
+from .scope import Scope
+from .task import BackgroundTask
+from .verdict import overall_verdict, table_verdict
+from .verify import Replicas, VerifyProgress, VerifyResult, verify
+
+#: Who waits for a run, by rank. Nobody waits for a scheduled comparison.
+Mode = Literal["scheduled", "requested", "repair"]
+MODES: Final = get_args(Mode)
+#: Opens a connection with an application name.
+Opener = Callable[[str], Connection]
+SESSION_NAME: Final = "hsmx_cluster verify"
+
+#: A scheduled comparison rests this many times as long as it has worked.
+REST_FACTOR: Final = 3.0
+#: Keys shown of each table that differs.
+KEYS_SHOWN: Final = 20
+#: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
+KEY_CHARACTERS: Final = 80
+KEYS_BYTES: Final = 100_000
+
+
+class _Superseded(Exception):
+    """A request has replaced the comparison that was under way."""
+
+
+class Verifying(BackgroundTask):
+    """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago.
+
+    Its state also has the ``mode``, the ``repaired`` tables, and the boot time ``ended_s`` that identifies a result.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(
+            "verify",
+            under_way=False,
+            mode="requested",
+            error="",
+            remedy="",
+            began_at="",
+            ended_at="",
+            ended_s=None,
+            progress=None,
+            result=None,
+            repaired=None,
+        )
+        self._lock = threading.RLock()  # a request changes the state too
+        self._superseded = threading.Event()
+        self._working_since = 0.0
+
+    def begin(self, active: Opener, passive: Opener, scope: Scope, passive_id: str, mode: Mode = "requested") -> Json:
+        """Start a run. One that is under way starts again if this mode ranks higher, and otherwise goes on."""
+
+        def work() -> Json:
+            with self._lock:
+                repairs = self._state["mode"] == "repair"
+                self._superseded.clear()
+            name = FOLLOWING if repairs else SESSION_NAME  # a promotion ends the sessions that may write
+            with active(SESSION_NAME) as there, passive(name) as here:
+                replicas = Replicas(there, here, scope, passive_id)
+                return {"result": result_as_json(self._repair(replicas) if repairs else self._verify(replicas))}
+
+        with self._lock:
+            if not self._state["under_way"]:
+                if self.under_way():  # it has reported its end already
+                    self._thread.join()
+                self._start(work, mode=mode)
+            elif MODES.index(mode) > MODES.index(self._state["mode"]):
+                self._update(mode=mode, progress=None)
+                self._superseded.set()
+            return self.state()
+
+    def _run(self, work: Callable[[], Json | None]) -> None:
+        while True:
+            try:
+                outcome = work() or {}
+            except _Superseded:
+                outcome = {}
+            except Exception as error:
+                outcome = self._failed(error)
+            with self._lock:
+                if not self._superseded.is_set():
+                    return self._finish(**outcome, ended_s=boot_time_s())
+
+    def _update(self, **fields: Any) -> None:
+        with self._lock:
+            super()._update(**fields)
+
+    def _verify(self, replicas: Replicas) -> VerifyResult:
+        self._began = self._working_since = time.monotonic()
+        if self._state["mode"] == "scheduled":
+            for connection in (replicas.active, replicas.passive):
+                connection.execute("SET max_parallel_workers_per_gather = 0")
+        return verify(replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report)
+
+    def _repair(self, replicas: Replicas) -> VerifyResult:
+        result = self._verify(replicas)
+        if not any(table.differing for table in result.tables):
+            return result
+        self._update(progress=None)
+        repaired = repair.quarantine_differences(replicas, result)
+        repair.wait_for_resync(replicas.passive)
+        self._update(repaired=asdict(repaired))
+        return self._verify(replicas)
+
+    def _report(self, progress: VerifyProgress) -> None:
+        now = time.monotonic()
+        left_s = self._left_s(progress.all_rows, progress.all_expected)
+        self._update(progress={**vars(progress), "took_s": round(now - self._began, 1), "left_s": left_s})
+        rest_s = REST_FACTOR * (now - self._working_since) if self._state["mode"] == "scheduled" else 0
+        if self._superseded.wait(rest_s):
+            raise _Superseded
+        self._working_since = time.monotonic()
+
+
+def result_as_json(result: VerifyResult) -> Json:
+    """Return a result in a form that fits into a message between the gateways."""
+    tables = []
+    bytes_left = KEYS_BYTES
+    for table in result.tables:
+        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in table.differing[:KEYS_SHOWN]]
+        while keys and len(json.dumps(keys)) > bytes_left:
+            keys.pop()
+        bytes_left -= len(json.dumps(keys)) if keys else 0
+        entry = {
+            "table": table.table,
+            "rows": table.rows,
+            "equal": table.equal,
+            "key_columns": list(table.key_columns),
+            "differing": keys,
+            "differing_rows": len(table.differing),
+            "unsettled": table.unsettled,
+            "incomplete": table.incomplete,
+            "problem": table.problem,
+        }
+        tables.append({**entry, "verdict": table_verdict(entry)})
+    summary = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
+    return {**summary, "verdict": overall_verdict(summary)}

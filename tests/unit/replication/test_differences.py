@@ -1,0 +1,162 @@
+"""A difference is known until it is repaired or seen gone, and the comparison runs once a day."""
+
+import itertools
+import json
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication import differences
+from flask_hsmx_cluster.replication.differences import (
+    COMPARE_INTERVAL_S,
+    RECHECK_DELAY_S,
+    RETRY_INTERVAL_S,
+    START_DELAY_S,
+    DifferenceMonitor,
+)
+from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify_task import result_as_json
+
+EQUAL = TableResult("voucher", key_columns=("id",))
+DIFFERENT = TableResult("voucher", key_columns=("id",), differing=(("9",),))
+UNREADABLE = TableResult("voucher", problem="It is locked.")
+RUNS = itertools.count()
+
+
+def cluster_in(directory, role="passive"):
+    directory.mkdir(exist_ok=True)
+    nodes = [SimpleNamespace(node_id="a" * 32), SimpleNamespace(node_id="b" * 32)]
+    heads = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=nodes)))
+    config = SimpleNamespace(state_dir=directory)
+    return SimpleNamespace(config=config, nodes=nodes, heads=lambda: heads, role=lambda: role, foreign=False)
+
+
+def ended(*tables, repaired=None):
+    return {
+        "mode": "scheduled",
+        "ended_at": "2020-01-01T00:00:00+00:00",
+        "ended_s": boot_time_s() + next(RUNS) / 1e6,
+        "result": result_as_json(VerifyResult(tables, 1.0)) if tables else None,
+        "repaired": repaired,
+    }
+
+
+def alarms(monitor):
+    return [alarm.key for alarm in monitor.alarms()]
+
+
+def due_after(monitor, seconds):
+    now = boot_time_s()
+    monitor.is_due(False, now)
+    monitor.is_due(True, now)
+    return monitor.is_due(True, now + seconds)
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    return cluster_in(tmp_path)
+
+
+@pytest.fixture
+def monitor(cluster):
+    return DifferenceMonitor(cluster)
+
+
+def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor):
+    assert alarms(monitor) == []
+    assert list(monitor.proofs()) == []
+
+
+def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster, monitor):
+    monitor.observe(ended(DIFFERENT))
+    restarted = DifferenceMonitor(cluster)
+    assert alarms(restarted) == ["data_differs"]
+    assert [(proof.holds, "voucher" in proof.text) for proof in restarted.proofs()] == [(False, True)]
+
+
+@pytest.mark.parametrize(
+    ("state", "lasts"),
+    [
+        (lambda: ended(), True),
+        (lambda: ended(UNREADABLE), True),
+        (lambda: ended(TableResult("voucher", unsettled=1)), True),
+        (lambda: ended(DIFFERENT, repaired={"tables": ["voucher"]}), True),
+        (lambda: ended(UNREADABLE, repaired={"tables": ["voucher"]}), False),
+        (lambda: ended(EQUAL), False),
+        (lambda: ended(TableResult("room")), False),
+    ],
+)
+def test_a_difference_lasts_until_it_is_repaired_or_seen_gone(monitor, state, lasts):
+    monitor.observe(ended(DIFFERENT))
+    monitor.observe(state())
+    assert alarms(monitor) == (["data_differs"] if lasts else [])
+
+
+def test_an_older_report_changes_nothing(monitor):
+    older = ended(DIFFERENT)
+    monitor.observe(ended(EQUAL))
+    monitor.observe(older)
+    assert alarms(monitor) == []
+
+
+def test_the_other_gateway_takes_newer_findings_only(monitor, tmp_path):
+    other = DifferenceMonitor(cluster_in(tmp_path / "other", "active"))
+    monitor.observe(ended(DIFFERENT))
+    other.merge(monitor.findings)
+    assert alarms(other) == ["data_differs"]
+    other.observe(ended(EQUAL))
+    other.merge(monitor.findings)
+    monitor.merge(other.findings)
+    assert alarms(monitor) == alarms(other) == []
+
+
+def test_a_gateway_that_joins_again_brings_no_difference(cluster, monitor):
+    monitor.observe(ended(DIFFERENT))
+    node = cluster.nodes.pop()
+    monitor.maintain()
+    cluster.nodes.append(node)
+    assert alarms(DifferenceMonitor(cluster)) == []
+
+
+def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(monitor):
+    for state in (ended(), ended(UNREADABLE), ended()):
+        assert alarms(monitor) == []
+        monitor.observe(state)
+    assert alarms(monitor) == ["data_unverified"]
+    assert due_after(monitor, RETRY_INTERVAL_S + 60)
+    monitor.observe(ended(EQUAL))
+    assert alarms(monitor) == []
+
+
+def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restart(cluster, monitor):
+    assert not due_after(monitor, START_DELAY_S - 1)
+    assert due_after(monitor, START_DELAY_S + 1)
+    monitor.observe(ended(EQUAL))
+    for agent in (monitor, DifferenceMonitor(cluster)):
+        assert not due_after(agent, COMPARE_INTERVAL_S - 600)
+        assert due_after(agent, COMPARE_INTERVAL_S + 600)
+    assert not monitor.is_due(False, boot_time_s() + 2 * COMPARE_INTERVAL_S)
+
+
+@pytest.mark.parametrize(("hours_left", "due"), [(-1, True), (5, False), (24 * 365, True)])
+def test_a_reboot_or_a_clock_that_went_back_does_not_put_the_comparison_off(cluster, monitor, hours_left, due):
+    monitor.observe(ended(EQUAL))
+    path = cluster.config.state_dir / differences.FILE_NAME
+    saved = json.loads(path.read_text())
+    saved["due"] |= {"boot_id": "former", "wall": (datetime.now(UTC) + timedelta(hours=hours_left)).isoformat()}
+    path.write_text(json.dumps(saved))
+    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1) == due
+
+
+def test_a_known_difference_is_checked_once_after_a_resync(monitor):
+    monitor.observe(ended(DIFFERENT) | {"ended_s": boot_time_s() - 1})
+    assert due_after(monitor, RECHECK_DELAY_S + 1)
+    monitor.note_start(boot_time_s() + RECHECK_DELAY_S + 1)
+    assert not monitor.is_due(True, boot_time_s() + START_DELAY_S + 1)
+
+
+def test_a_damaged_file_makes_the_comparison_due(cluster):
+    (cluster.config.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
+    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1)
