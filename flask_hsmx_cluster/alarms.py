@@ -10,6 +10,8 @@ from .sentence import Sentence
 
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
+#: A silent gateway may be rebooting. Replacing it is advised only after this time, s.
+REPLACE_DELAY_S = 600.0
 #: The topic whose page helps with an alarm, by the first words of its key. The longest match counts.
 TOPICS = {
     word: topic
@@ -21,6 +23,7 @@ TOPICS = {
             "missing routes routing advertise other_router enslaved unreachable uplink sysctl proxy_arp virtual_mac"
         ),
         "data": "data database degraded stale wal apply not_following not_ready",
+        "verify": "data_differs data_unverified",
         "coverage": "scopes schema table column",
         "services": "services service hook hooks check guests standby conntrack",
         "leave": "replaced terms clone foreign_machine",
@@ -118,10 +121,7 @@ def next_step(status: dict[str, Any]) -> str:
     if peer is None:
         return "pair"
     if peer["role"] == "unknown":
-        if "stale_wait" in topics or "restart" in topics:
-            return topics.get("stale_wait") or "events"
-        # The virtual IP still answers, or this gateway is cut off itself: the other one is probably alive.
-        return "reconnect" if node["phase"] in ("holding", "waiting") else "replace"
+        return _step_without_peer(status)
     steps = {
         "conflict": status["cluster"]["conflict"],
         "end_maintenance": node["maintenance_left_s"] is not None,
@@ -133,3 +133,18 @@ def next_step(status: dict[str, Any]) -> str:
     if any(gateway["waiting"] for gateway in (status["data"] or {}).get("quarantine", ())):
         return "quarantine"
     return "failover" if status["readiness"]["ready"] else next(iter(topics.values()), "events")
+
+
+def _step_without_peer(status: dict[str, Any]) -> str:
+    """Return the next step while the other gateway is silent. Replacing it gives up whatever only it has."""
+    ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
+    if "stale_wait" in ages:
+        return "data"
+    if "restart" in ages:
+        return "events"
+    if status["node"]["phase"] in ("holding", "waiting"):
+        return "reconnect"  # the virtual IP still answers, or this gateway is cut off itself
+    quarantine = (status["data"] or {}).get("quarantine", ())
+    has_quarantine = any(gateway["waiting"] for gateway in quarantine if gateway["node"] == status["peer"]["id"])
+    may_have_more_data = has_quarantine or "stale" in ages or "data_differs" in ages
+    return "links" if may_have_more_data or ages.get("peer", 0.0) < REPLACE_DELAY_S else "replace"

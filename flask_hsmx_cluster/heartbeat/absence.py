@@ -1,0 +1,108 @@
+"""Notices that this gateway serves again after an absence, during which the peer may have served unseen.
+
+Only the peer can say whether it did. The doubt needs no disk: every boot begins with it. Shared memory carries it, or
+its lack, across a restart of the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .. import values
+from ..alarms import Alarm
+from ..decision.model import Role, Start, Term
+from ..linux.clock import machine_boot_id
+from ..sentence import Sentence
+
+if TYPE_CHECKING:
+    from ..decision.core import Core
+
+#: A peer that was silent before is not expected to boot, wait for this gateway and serve within this time, s.
+MAX_PAUSE_S = 60.0
+
+
+@dataclass(frozen=True)
+class _Record:
+    """What one agent leaves to the next.
+
+    :param in_doubt: the peer may have served, and has not been heard since.
+    :param alone_at: boot time, s, at which this gateway last served beside a silent peer.
+    """
+
+    boot_id: str
+    in_doubt: bool = False
+    alone_at: float | None = None
+
+
+class AbsenceTracker:
+    """Checks the core once a second.
+
+    :param path: a file in shared memory.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._boot_id = machine_boot_id()
+        self._record = _Record(self._boot_id)
+        self._term: Term | None = None  # in which this gateway served last, unless it has followed the peer since
+
+    def begin(self, start: Start, now: float) -> None:
+        """Judge the time before this agent's start."""
+        self._record = self._recall()
+        self._term = start.adopt
+        uninterrupted = start.claim or start.adopt is not None or self._paused_briefly(now)
+        self._remember(self._record.in_doubt or not uninterrupted, self._record.alone_at)
+
+    def tick(self, core: Core, now: float) -> None:
+        active = core.role is Role.ACTIVE
+        if not core.plan.peer or core.peer_fresh():
+            self._term = core.term if active else None
+            self._remember(in_doubt=False, alone_at=None)
+        elif active:
+            # A new term: it stood still, was cut off, or its addresses expired before the agent was back.
+            interrupted = self._term not in (None, core.term) and not self._paused_briefly(now)
+            self._term = core.term
+            self._remember(self._record.in_doubt or interrupted, now)
+
+    def alarms(self, core: Core) -> Iterator[Alarm]:
+        """Yield the alarm, unless the core raises it because it knows that its data is behind."""
+        if self._record.in_doubt and core.role is Role.ACTIVE and core.plan.data and not core.behind:
+            peer = core.plan.peer_name
+            yield Alarm(
+                "stale",
+                "critical",
+                Sentence(
+                    "This gateway serves, but %(peer)s may have newer data: it may have served while this gateway "
+                    "was away.",
+                    peer=peer,
+                ),
+                Sentence(
+                    "Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply them "
+                    "again.",
+                    peer=peer,
+                ),
+            )
+
+    def _paused_briefly(self, now: float) -> bool:
+        return self._record.alone_at is not None and now - self._record.alone_at < MAX_PAUSE_S
+
+    def _recall(self) -> _Record:
+        with contextlib.suppress(OSError, ValueError, RecursionError):
+            record = values.read(_Record, json.loads(self._path.read_bytes()))
+            if record.boot_id == self._boot_id:
+                return record
+        return _Record(self._boot_id)
+
+    def _remember(self, in_doubt: bool, alone_at: float | None) -> None:
+        if (in_doubt, alone_at) == (self._record.in_doubt, self._record.alone_at):
+            return
+        self._record = _Record(self._boot_id, in_doubt, alone_at)
+        new = self._path.with_suffix(".new")
+        with contextlib.suppress(OSError):  # the term cannot be kept either, and that is reported
+            new.write_text(json.dumps(asdict(self._record)))
+            new.replace(self._path)

@@ -1,0 +1,34 @@
+"""Replacing the other gateway is advised only when that gives up nothing, and it is unlikely to return."""
+
+import pytest
+
+from flask_hsmx_cluster.alarms import REPLACE_DELAY_S, next_step
+
+
+def silent_peer(silent_s, *keys, quarantined=0):
+    ages = {"peer": silent_s} if silent_s else {}
+    return {
+        "cluster": {},
+        "node": {"role": "active", "phase": "leading"},
+        "peer": {"id": "b", "role": "unknown"},
+        "alarms": [
+            {"key": key, "severity": "critical", "since_s": age} for key, age in (ages | dict.fromkeys(keys, 1)).items()
+        ],
+        "data": {"quarantine": [{"node": "a", "waiting": 5}, {"node": "b", "waiting": quarantined}]},
+    }
+
+
+@pytest.mark.parametrize(
+    ("status", "step"),
+    [
+        (silent_peer(0), "links"),
+        (silent_peer(REPLACE_DELAY_S - 1), "links"),
+        (silent_peer(REPLACE_DELAY_S), "replace"),
+        (silent_peer(REPLACE_DELAY_S, "stale"), "links"),
+        (silent_peer(REPLACE_DELAY_S, "stale_wait"), "data"),
+        (silent_peer(REPLACE_DELAY_S, "data_differs"), "links"),
+        (silent_peer(REPLACE_DELAY_S, quarantined=1), "links"),
+    ],
+)
+def test_only_a_long_silent_gateway_without_data_of_its_own_is_to_be_replaced(status, step):
+    assert next_step(status) == step
