@@ -71,22 +71,21 @@ class AbsenceTracker:
 
     def alarms(self, core: Core) -> Iterator[Alarm]:
         """Yield the alarm, unless the core raises it because it knows that its data is behind."""
-        if self._record.in_doubt and core.role is Role.ACTIVE and core.plan.data and not core.behind:
-            peer = core.plan.peer_name
-            yield Alarm(
-                "stale",
-                "critical",
-                Sentence(
-                    "This gateway serves, but %(peer)s may have newer data: it may have served while this gateway "
-                    "was away.",
-                    peer=peer,
-                ),
-                Sentence(
-                    "Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply them "
-                    "again.",
-                    peer=peer,
-                ),
+        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind:
+            return
+        peer = core.plan.peer_name
+        text = Sentence(
+            "This gateway serves, but %(peer)s may have newer data: it may have served while this gateway was away.",
+            peer=peer,
+        )
+        if core.plan.data:
+            remedy = Sentence(
+                "Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply them again.",
+                peer=peer,
             )
+        else:  # its settings and files may be newer
+            remedy = Sentence("Switch %(peer)s on if you can, so that no data is missing.", peer=peer)
+        yield Alarm("stale", "critical", text, remedy)
 
     def _paused_briefly(self, now: float) -> bool:
         return self._record.alone_at is not None and now - self._record.alone_at < MAX_PAUSE_S

@@ -112,10 +112,10 @@ class Verifying(BackgroundTask):
         result = self._verify(replicas)
         if not any(table.differing for table in result.tables):
             return result
-        self._update(progress=None)
+        self._update(progress=None, result=result_as_json(result))  # it counts even if the repair fails
         repaired = repair.quarantine_differences(replicas, result)
         repair.wait_for_resync(replicas.passive)
-        self._update(repaired=asdict(repaired))
+        self._update(repaired=asdict(repaired), result=None)
         return self._verify(replicas)
 
     def _report(self, progress: VerifyProgress) -> None:

@@ -77,6 +77,7 @@ def test_a_gateway_that_boots_alone_is_in_doubt_until_it_hears_the_other(lab: La
     assert not has_alarm(active, "stale")
     lab.faults.power_off(active)
     lab.faults.power_on(active)
+    active.wait_until_ready()
     wait_until(lambda: has_alarm(active, "stale"))
     restart_agent(lab, active)
     wait_until(lambda: has_alarm(active, "stale"))

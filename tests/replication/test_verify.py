@@ -185,11 +185,13 @@ def test_a_difference_is_found_among_the_suspects_that_another_collation_makes(p
     two.close()
 
 
+@pytest.mark.thorough
 def test_a_key_that_the_passive_gateway_has_twice_differs(two: TwoGateways) -> None:
     two.b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey; INSERT INTO log VALUES (3, 'line')")
     assert result_of(two, "log").differing == (("3",),)
 
 
+@pytest.mark.thorough
 def test_the_servers_ways_of_writing_values_neither_hide_nor_make_a_difference(pair: Pair) -> None:
     two = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
     two.a.execute("INSERT INTO note VALUES (1, 1.0 / 3, now(), 12.5)")
@@ -272,6 +274,7 @@ def test_a_repair_brings_the_active_gateways_rows_and_quarantines_the_others(
     assert two.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
 
 
+@pytest.mark.thorough
 def test_a_repair_of_a_table_without_key_quarantines_the_surplus_row(pair: Pair) -> None:
     two = one_table(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL")
     two.a.execute("INSERT INTO note VALUES ('a'), ('b')")

@@ -39,7 +39,7 @@ def verify(repair: bool, as_json: bool) -> None:
             say(quarantine_words.progress(state).text, err=True)
         time.sleep(VERIFY_LOOK_INTERVAL_S)
         state = call("verified")
-    if state["result"] is None:
+    if state["error"] or state["result"] is None:
         raise RequestRefused(
             state["error"] or "The comparison was interrupted.",
             state.get("remedy") or "Check that PostgreSQL is running on both gateways.",

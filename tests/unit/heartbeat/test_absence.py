@@ -91,8 +91,8 @@ def test_a_takeover_is_no_absence(gateway):
     assert gateway.alarms(NEXT_TERM) == []
 
 
-def test_the_alarm_needs_shared_data_and_is_not_raised_twice(gateway):
+def test_the_alarm_is_not_raised_twice_and_needs_no_shared_database(gateway):
     gateway.reboot()
     assert gateway.alarms(behind=True) == []
     gateway.plan.data = False
-    assert gateway.alarms() == []
+    assert gateway.alarms() == ["stale"]
