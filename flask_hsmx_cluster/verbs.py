@@ -418,6 +418,7 @@ VERBS: dict[str, Verb] = {
         ),
         # Shared data
         Verb("verify", ADMINISTER, 30, "POST data/verify", "Start comparing both gateways' data", patient=True),
+        Verb("repair_data", ADMINISTER, 30, "POST data/repair", "Start repairing the rows that differ", patient=True),
         Verb("verified", VIEW, 30, "GET data/verify", "Progress or result of the comparison", patient=True),
         Verb(
             "quarantine",

@@ -31,6 +31,7 @@ from ..linux.ports import Port, ignore_routers, prepare_port
 from ..linux.virtual_mac import is_virtual, virtual_mac
 from ..sentence import Sentence
 from . import topology
+from .absence import AbsenceTracker
 from .announcements import Announcer, FrameBook, PortFrames
 from .data_freshness import FreshnessTracker
 from .devices import lease_of, look_for, look_for_one, mac_of, ports_now, remove_virtual_devices, virtual_devices
@@ -88,6 +89,7 @@ class HeartbeatLoop:
         clients: list[Client] = [self._database, self.services, self._arbiter]
         self._readers = {client: partial(self._on_worker, client) for client in clients}
         self._freshness = FreshnessTracker(writer)
+        self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
         self._udp_port = udp_port
         self._clock_stepped = clock_stepped
         self._runtime: NodeRuntime | None = None
@@ -290,6 +292,7 @@ class HeartbeatLoop:
         with contextlib.suppress(NetworkError):  # it looks again in a second
             self._reachability.tick(runtime)
         self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
+        self._absence.tick(runtime.core, now)
         self._register_runtime(runtime)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
@@ -300,7 +303,8 @@ class HeartbeatLoop:
         elif runtime.unasked and now >= self._look_at:
             self._look_at = now + LOOK_INTERVAL_S
             threading.Thread(target=self._look_for_references, args=(runtime.membership,), daemon=True).start()
-        self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms), now)
+        absent = self._absence.alarms(runtime.core)
+        self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms, *absent), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
@@ -434,6 +438,7 @@ class HeartbeatLoop:
             self._maintenance_until is not None,
         )
         self._start_adopts = start.adopt
+        self._absence.begin(start, boot_time_s())
         return start
 
     def _leased_for(self, lease: AddressLease) -> float:

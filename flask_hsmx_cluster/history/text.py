@@ -216,6 +216,8 @@ _KINDS = {
     "files_allowed": Sentence("File deletions approved"),
     "verified": Sentence("Data compared: equal"),
     "verify_differs": Sentence("Data compared: different"),
+    "verify_undecided": Sentence("Data compared: could not tell"),
+    "data_repaired": Sentence("Data repaired"),
     "verify_failed": Sentence("Data comparison failed"),
     "replaced": Sentence("Other gateway replaced"),
     "was_replaced": Sentence("Replaced by another gateway"),

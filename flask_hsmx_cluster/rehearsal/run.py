@@ -286,6 +286,9 @@ class Run:
                 joined([Sentence("The data could not be compared."), state["error"]]), state.get("remedy", "")
             )
         tables = state["result"]["tables"]
+        if problem := next((table for table in tables if table.get("problem") and not table["differing"]), None):
+            cause = joined([problem["table"], problem["problem"]], ": ")
+            raise RequestRefused(joined([Sentence("The data could not be compared."), cause]))
         differing = [
             table["table"]
             for table in tables

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..decision.events import Severity
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
+from .verdict import overall_verdict
 
 #: Tables that an event names.
 TABLES_NAMED = 20
@@ -101,6 +102,13 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
 def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
     if now.get("under_way") or not now.get("ended_at") or now["ended_at"] == before.get("ended_at"):
         return
+    if repaired := now.get("repaired"):
+        yield DataEvent(
+            "data_repaired",
+            "info",
+            Sentence("The rows that differed were replaced with those of %(peer)s", peer=peer),
+            tuple(repaired["tables"][:TABLES_NAMED]),
+        )
     result = now.get("result")
     if result is None:
         yield DataEvent(
@@ -116,6 +124,13 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         )
         yield DataEvent(
             "verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer), (figures,)
+        )
+    elif overall_verdict(result) == "unknown":
+        yield DataEvent(
+            "verify_undecided",
+            "info",
+            Sentence("No difference from %(peer)s was found, but not every row could be compared", peer=peer),
+            tuple(_differences([table for table in result["tables"] if not table["equal"]])),
         )
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
@@ -135,6 +150,8 @@ def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:
             yield f"{table['table']}: {keys}"
         elif count:
             yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
+        elif table.get("problem"):
+            yield joined([table["table"], table["problem"]], ": ")
         else:
             yield Sentence("%(table)s: some rows changed too often to be compared", table=table["table"])
     if len(tables) > TABLES_NAMED:

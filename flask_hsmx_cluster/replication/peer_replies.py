@@ -97,8 +97,17 @@ _TABLES = _records(
     differing_rows=NotRequired[int],
     unsettled=int,
     incomplete=bool,
+    problem=NotRequired[str],
 )
-COMPARISON = record(**_TASK, progress=_PROGRESS | None, result=record(equal=bool, seconds=float, tables=_TABLES) | None)
+_REPAIRED: Any = record(tables=list[str], quarantined=int)
+COMPARISON = record(
+    **_TASK,
+    progress=_PROGRESS | None,
+    result=record(equal=bool, seconds=float, tables=_TABLES) | None,
+    mode=NotRequired[str],
+    remedy=NotRequired[str],
+    repaired=NotRequired[_REPAIRED | None],
+)
 LOOK = record(verify=COMPARISON)
 _FORK = record(term=int, role=str, system=_System, lsn=_Lsn, bulk_lsn=_Lsn, own_lsn=_Lsn)
 _FACTS = record(

@@ -43,7 +43,7 @@ from .scope import Scope, mirror_trigger_sql
 from .sequences import Sequences
 from .subscriptions import ApplyStalls, Launcher
 from .task import explained
-from .verify import Verifying
+from .verify_task import Mode, Verifying
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
 DEMOTE_TIMEOUT_S = 0.0
@@ -475,13 +475,11 @@ class Replicator:
         other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
         return self.following.begin(other)
 
-    def verify(self) -> dict[str, Any]:
+    def verify(self, mode: Mode = "requested") -> dict[str, Any]:
         """On the passive gateway: begin to compare the shared tables with the active one's."""
         setup = self.setup
         self._require_peer()
-        return self.verifying.begin(
-            lambda: self._open_peer("hsmx_cluster verify"), self._open, setup.scope, setup.node_id
-        )
+        return self.verifying.begin(self._open_peer, self._open, setup.scope, setup.node_id, mode)
 
     def look(self) -> dict[str, Any]:
         """Return the state of this gateway's database, for people."""

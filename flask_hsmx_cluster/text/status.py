@@ -224,6 +224,7 @@ def step(name: str, status: dict[str, Any]) -> str:
         "conflict": _("Compare the settings"),
         "networks": _("Open IP aliases and networks"),
         "data": _("Check the replication"),
+        "verify": _("Compare the data"),
         "coverage": _("Check the shared tables"),
         "services": _("Check the services"),
         "quarantine": _("Open quarantine"),

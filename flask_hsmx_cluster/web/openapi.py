@@ -414,7 +414,7 @@ _ANSWERS: dict[str, Schema] = {
     **dict.fromkeys(("rehearsal_allow", "rehearsal_disallow"), of(window=maybe(ref("Window")), delivered=FLAG)),
     **dict.fromkeys(("renewal", "renewal_look", "renewal_begin", "renewal_end"), ref("Renewal")),
     **dict.fromkeys(("sweep", "swept", "sweep_stop"), ref("Sweep")),
-    **dict.fromkeys(("verify", "verified"), ref("Comparison")),
+    **dict.fromkeys(("verify", "verified", "repair_data"), ref("Comparison")),
 }
 #: Errors that any request may get.
 _ERRORS = {

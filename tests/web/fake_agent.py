@@ -545,6 +545,10 @@ class FakeAgent(RehearsalVerbs):
         self.verified = {**NOT_COMPARED, "under_way": True, "began_at": "2030-05-06T07:08:09+00:00"}
         return self.verified
 
+    def verb_repair_data(self) -> Json:
+        self.verified = {**self.verb_verify(), "mode": "repair"}
+        return self.verified
+
     def verb_verified(self) -> Json:
         return self.verified
 
