@@ -16,7 +16,7 @@ def form(lab: Lab, *options: str, heartbeat_ms: int = 100, ipv6: bool = True, ti
     :param timeout_s: for the first copy of the data, too.
     """
     addresses = [f"{lab.virtual_ip}/24"] + ([f"{lab.virtual_ip6}/64"] if ipv6 else [])
-    wan = [f"{lab.wan_ip}/24@wan0,off-subnet"] if lab.wan else []
+    wan = [f"{lab.wan_ip}/24@wan0,off-subnet"] if lab.wan and not lab.own_wan else []
     wanted = wan + [f"{address}@lan0{lab.virtual_ip_options}" for address in addresses]
     virtual_ips = [part for one in wanted for part in ("--virtual-ip", one)]
     created = lab.a.cli("create", *virtual_ips, *ends(lab, lab.a), "--heartbeat-ms", str(heartbeat_ms), *options)

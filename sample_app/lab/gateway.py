@@ -127,7 +127,7 @@ class Gateway:
         links = [
             address.partition("/")[0]
             for port, addresses in self.addresses.items()
-            if port != "lan0"
+            if port not in ("lan0", "wan0")
             for address in addresses
             if ":" not in address
         ]

@@ -50,7 +50,7 @@ _NUMBERS = itertools.count(1)
 _KEEPS_NEIGHBOURS = {f"net/{family}/neigh/lan0/base_reachable_time_ms": 3_600_000 for family in ("ipv4", "ipv6")}
 
 #: A firmware's address translation, in its shortest form.
-_TRANSLATION = """
+TRANSLATION = """
 table ip firmware {
     chain postrouting { type nat hook postrouting priority srcnat; oifname "wan0" masquerade; }
 }
@@ -69,6 +69,7 @@ class Lab:
     :param database_disk_mb: size of each database's own disk, which can be filled; None: it has none.
     :param wan: give it an outside: the router has :attr:`outside` behind it and is reached by wan0. There the gateways
         have no addresses of their own, and translate what the client sends to :attr:`wan_ip` (``masquerade``).
+    :param own_wan: with ``wan``: each gateway has its own address and default route there instead.
     :param more: more own addresses of the gateways by port, as ``10.97.0.{}/24``; the databases listen on them.
     :param keep_files: leave the gateways' state and logs in :attr:`directory` at the end.
     """
@@ -95,6 +96,7 @@ class Lab:
         database_disk_mb: int | None = None,
         wan: bool = False,
         more: Mapping[str, Sequence[str]] | None = None,
+        own_wan: bool = False,
     ) -> None:
         self.name = f"{_PREFIX}-{os.getpid()}-{_start_time(os.getpid())}-{next(_NUMBERS)}"
         self.directory = Path(tempfile.gettempdir(), self.name)
@@ -107,6 +109,7 @@ class Lab:
         self.lans = {"lan": "lan0"} | {f"lan{number}": f"lan{number}" for number in range(1, lans)}
         self.cables |= dict.fromkeys(self.lans, "switch")
         self.wan = wan
+        self.own_wan = own_wan
         if wan:
             self.cables["wan"] = "switch"
         self.switch = Namespace(f"{self.name}-switch")
@@ -117,7 +120,7 @@ class Lab:
             ports["backup0"] = ("10.98.0.{}/24",)
         ports |= {port: () for port in self.lans.values() if port not in ports}
         if wan:
-            ports["wan0"] = ()
+            ports["wan0"] = ("203.0.113.1{}/24",) if own_wan else ()
         ports |= {port: (*ports[port], *addresses) for port, addresses in (more or {}).items()}
         self.a, self.b = (
             Gateway(
@@ -193,13 +196,18 @@ class Lab:
         self.directory.mkdir(mode=0o755)
         secret_key = secrets.token_hex(32)
         for gateway in self.gateways:
-            # With a WAN, the way out comes and goes with its address.
-            gateway.prepare("" if self.wan else self.router_address, _TRANSLATION if self.wan else "")
+            gateway.prepare(self._default_router(), TRANSLATION if self.wan else "")
         if self._postgres:
             for gateway in self.gateways:
                 gateway.environment["FIRMWARE_SECRET_KEY"] = secret_key  # logins survive a fail-over
             with ThreadPoolExecutor() as both:
                 list(both.map(lambda gateway: gateway.install_postgres(self._database_disk_mb), self.gateways))
+
+    def _default_router(self) -> str:
+        """Return the gateways' own default router. With a shared WAN address, the route comes and goes with it."""
+        if not self.wan:
+            return self.router_address
+        return self.wan_router if self.own_wan else ""
 
     def _wiring(self) -> Iterator[str]:
         bridge = "type bridge stp_state 0 forward_delay 0 mcast_snooping 0"

@@ -24,10 +24,11 @@ BENCHES = {
     "history": history,
     "pages": pages,
 }
+_GREEN = "The judge of green has its own options: ./tests/bench/run green --help"
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__, epilog=_GREEN)
     parser.add_argument("name", choices=BENCHES, help="what to measure")
     parser.add_argument("--runs", type=int, default=15, help="runs of each case (default: 15)")
     parser.add_argument("--long-runs", type=int, default=3, help="runs of cases of a minute each (default: 3)")

@@ -33,7 +33,7 @@ class Results:
 
         :param source: what changes with all that is measured; "": the commit.
         """
-        path = REPOSITORY / ".work" / "bench" / f"{bench}-{source or _commit()}.jsonl"
+        path = REPOSITORY / ".work" / "bench" / f"{bench}-{source or describe_commit()}.jsonl"
         path.parent.mkdir(parents=True, exist_ok=True)
         for one in path.parent.glob(f"{path.stem}*") if again else ():  # a bench may keep more beside it
             one.unlink()
@@ -98,6 +98,6 @@ class Results:
             self.values.setdefault(case, []).append(value)
 
 
-def _commit() -> str:
+def describe_commit() -> str:
     describe = ["git", "describe", "--always", "--dirty", "--exclude=*"]
     return subprocess.run(describe, cwd=REPOSITORY, capture_output=True, text=True).stdout.strip() or "unknown"

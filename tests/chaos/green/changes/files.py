@@ -1,0 +1,200 @@
+"""Changes to shared files, their modes, links and mounts, and to the state disk."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from sample_app.lab.namespace import run
+from sample_app.lab.privileges import GROUP, WEB_UID
+
+from ..hotel import mount_state_disk
+from ..machine import Machine, change
+
+# Modes and contents
+
+
+@change(side="active")
+def file_closed(machine: Machine) -> None:
+    """A file with a secret is to be world-readable no longer."""
+    _change_mode_of_page(machine, 0o660)
+
+
+@change(side="active")
+def file_made_executable(machine: Machine) -> None:
+    _change_mode_of_page(machine, 0o775)
+
+
+@change()
+def folder_closed_to_agent(machine: Machine) -> None:
+    folder = machine.portal / "uploads"
+    os.chown(folder, WEB_UID, GROUP)
+    machine.chmod(folder, 0o700)
+
+
+@change(side="passive")
+def copy_deleted(machine: Machine) -> None:
+    """A cleanup job runs on both gateways. The copy is the agent's to put back."""
+    (machine.portal / machine.page.name).unlink()
+
+
+@change(side="passive")
+def copy_edited(machine: Machine) -> None:
+    """Somebody edits a page on the wrong gateway. The copy is the agent's to put back."""
+    (machine.portal / machine.page.name).write_text("the wrong prices")
+
+
+@change(harmless=True)
+def backup_left_in_directory(machine: Machine) -> None:
+    """Its name is one that is never copied."""
+    backup = machine.portal / "pages" / "index.html.bak"
+    backup.write_text("last year's prices")
+    machine.on_undo(backup.unlink)
+
+
+@change(harmless=True, side="active")
+def files_touched(machine: Machine) -> None:
+    for path in (machine.portal / "pages").iterdir():
+        path.touch()
+
+
+# Links
+
+
+@change()
+def directory_moved_and_linked(machine: Machine) -> None:
+    """The shared directory moves to a bigger disk."""
+    _move_and_link(machine, machine.portal)
+
+
+@change()
+def parent_moved_and_linked(machine: Machine) -> None:
+    _move_and_link(machine, machine.gateway.files)
+
+
+@change(side="active")
+def folder_moved_and_linked(machine: Machine) -> None:
+    """Only the uploads move, and links in a shared directory are not followed."""
+    _move_and_link(machine, machine.portal / "uploads")
+
+
+@change()
+def directory_replaced(machine: Machine) -> None:
+    """A deployment puts a copy in the directory's place."""
+    former = _make_spare_directory(machine) / "portal"
+    with machine.hotel.writers.uploads_paused:
+        machine.portal.rename(former)
+        _copy(former, machine.portal)
+
+
+# Mounts
+
+
+@change()
+def disk_mounted_over_directory(machine: Machine) -> None:
+    """The files are copied to a new disk, which is mounted in their place."""
+    disk = _make_spare_directory(machine)
+    machine.mount("hsmx-lab", disk, "-t", "tmpfs", "-o", "size=128m")
+    underneath = _make_spare_directory(machine)
+    machine.mount(machine.portal, underneath, "--bind", "--make-private")
+    with machine.hotel.writers.uploads_paused:
+        _copy(machine.portal, disk)
+        run(["mount", "--bind", str(disk), str(machine.portal)])
+
+    def move_back() -> None:
+        with machine.hotel.writers.uploads_paused:
+            _copy(disk, underneath)
+            run(["umount", "--lazy", str(machine.portal)])
+
+    machine.on_undo(move_back)
+
+
+@change(side="passive")
+def directory_read_only(machine: Machine) -> None:
+    machine.mount(machine.portal, machine.portal, "--bind", "-o", "ro")
+
+
+@change()
+def state_disk_read_only(machine: Machine) -> None:
+    """The kernel does this after a disk error. Only a reboot ends it."""
+
+    def reboot() -> None:
+        if machine.gateway not in machine.hotel.off:
+            machine.hotel.shut_down(machine.gateway)
+            machine.hotel.boot(machine.gateway)
+        run(["umount", state])
+        mount_state_disk(machine.gateway)
+
+    state = str(machine.gateway.state)
+    run(["sync", "--file-system", state])
+    run(["mount", "-o", "remount,abort", state])
+    machine.on_undo(reboot)
+
+
+@change()
+def state_disk_full(machine: Machine) -> None:
+    """Another program's log fills it."""
+    log = machine.gateway.state / "debug.log"
+    machine.on_undo(log.unlink)
+    with log.open("wb") as file, contextlib.suppress(OSError):
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(log).total)
+
+
+@change(harmless=True)
+def backup_disk_mounted(machine: Machine) -> None:
+    machine.mount("hsmx-lab", _make_spare_directory(machine), "-t", "tmpfs", "-o", "size=1m")
+
+
+# The way of the files
+
+
+@change(side="active")
+def authorized_keys_replaced(machine: Machine) -> None:
+    """Configuration management removes the keys that it does not know."""
+    keys = machine.gateway.state / ".ssh" / "authorized_keys"
+    machine.on_undo(keys.write_text, keys.read_text())
+    keys.write_text("# Managed centrally.\n")
+
+
+@change(side="active")
+def home_opened_to_all(machine: Machine) -> None:
+    """sshd trusts no keys in a home directory that others can write to."""
+    machine.chmod(machine.gateway.state, 0o777)
+
+
+def _change_mode_of_page(machine: Machine, mode: int) -> None:
+    """Set a mode for good: it is a write like any other, which the other gateway must get."""
+    (machine.portal / machine.page.name).chmod(mode)
+    writes = machine.hotel.writers.writes
+    writes[writes.index(machine.page)] = dataclasses.replace(machine.page, mode=mode)
+
+
+def _make_spare_directory(machine: Machine) -> Path:
+    path = Path(tempfile.mkdtemp(prefix="spare-", dir=machine.gateway.directory))
+    path.chmod(0o755)
+    return path
+
+
+def _move_and_link(machine: Machine, path: Path) -> None:
+    target = _make_spare_directory(machine) / path.name
+    with machine.hotel.writers.uploads_paused:
+        path.rename(target)
+        path.symlink_to(target)
+        os.lchown(path, WEB_UID, GROUP)
+
+    def move_back() -> None:
+        with machine.hotel.writers.uploads_paused:
+            if path.is_symlink():
+                path.unlink()
+                target.rename(path)
+
+    machine.on_undo(move_back)
+
+
+def _copy(source: Path, target: Path) -> None:
+    """Copy with owners and modes. The agent's own folders are left out, because they change meanwhile."""
+    run(["rsync", "--archive", "--exclude=.hsmx-*", f"{source}/", f"{target}/"])
