@@ -9,7 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.bench import former
 from tests.chaos.driver import known, run_episode
+from tests.chaos.green import verdict as green
+from tests.chaos.green.episode import EARLY
+from tests.chaos.green.report import summarise
+from tests.chaos.green.run import Run
+from tests.chaos.green.schedule import draw_episodes
 from tests.chaos.record import HELD, ROLE, Record, lane, read
 from tests.chaos.schedule import episodes
 from tests.chaos.site import Site, site
@@ -28,6 +34,29 @@ SEED, KINDS, EPISODES = 924, ("kill_agent", "pull_sync"), 3
 def place() -> Iterator[Site]:
     with site(disks=False) as place:
         yield place
+
+
+def test_green_is_true_after_a_few_seeded_changes(tmp_path: Path) -> None:
+    kinds = ("standby_names_reset", "wan_cable_pulled", "server_tuned")
+    drawn = draw_episodes(SEED, kinds=kinds, sides=["active"], wans=["own"])
+    run = Run(tmp_path, EARLY)
+    run.play(drawn, pairs=2)
+    observations = run.read(drawn)
+    assert len(observations) == len(kinds)
+    assert not any(map(green.is_violation, observations)), f"{summarise(observations)}\nLogs are in {tmp_path}."
+
+
+@pytest.mark.thorough
+def test_the_judge_catches_a_false_green_of_version_0_2(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(former, "COMMIT", "dea2218")
+    drawn = draw_episodes(SEED, kinds=["standby_names_reset"])
+    run = Run(tmp_path, install=former.install)
+    run.play(drawn)
+    (observation,) = run.read(drawn)
+    assert green.judge(observation) == [green.Outcome.FALSE_GREEN]
+    assert observation.damage[0].startswith("sale: ")
+    (evidence,) = tmp_path.glob("violation-*")
+    assert '"ready": true' in evidence.read_text()
 
 
 @pytest.mark.thorough

@@ -38,22 +38,20 @@ class Pace:
     :param lasting_s: a warning that has lasted so long ends the watch.
     :param grace_s: bulk rows and files that are younger at a failover may be lost.
     :param service_timeout_s: until guests must be served and sales accepted.
-    :param always_power_off: even if the pair warns, to see the harm.
     """
 
     settle_s: float = 60.0
     lasting_s: float = 15.0
     grace_s: float = 10.0
     service_timeout_s: float = 30.0
-    always_power_off: bool = False
 
 
 #: The invariant as it is stated.
 FULL = Pace()
 #: Passing early is stronger. A failure counts only if it repeats at the full pace.
 EARLY = Pace(settle_s=10.0, lasting_s=6.0, grace_s=5.0)
-#: Tries a kind's change and undo and shows its harm. It says nothing about the product.
-QUICK = Pace(settle_s=8.0, lasting_s=8.0, grace_s=3.0, service_timeout_s=10.0, always_power_off=True)
+#: Tries a kind's change and undo, and shows its harm or the warning. Its false greens do not count.
+QUICK = Pace(settle_s=8.0, lasting_s=8.0, grace_s=3.0, service_timeout_s=10.0)
 
 
 class Interrupted(Exception):
@@ -95,9 +93,9 @@ class Trial:
         machine = Machine(hotel, gateway, page)
         try:
             self._kind.make(machine)
-            self._watch(machine)
+            self.watch(machine)
             self._keep_status("at the end of the watch")
-            if self.observation.green or self._pace.always_power_off:
+            if self.observation.green:
                 self._test(machine)
             machine.undo()
             rebooted = bool(hotel.off)
@@ -111,7 +109,7 @@ class Trial:
         self._keep_status("at the end")
         self.observation.took_s = round(time.monotonic() - self._began, 1)
 
-    def _watch(self, machine: Machine) -> None:
+    def watch(self, machine: Machine) -> None:
         """Watch until the pair is green after the settling time, or a warning has lasted."""
         observation = self.observation
         changed_at = green_at = time.monotonic()
@@ -120,6 +118,7 @@ class Trial:
             now = time.monotonic()
             alarms = warnings - {NOT_READY, NO_ANSWER} - self._excuse(warnings)
             observation.alarms = sorted({*observation.alarms, *alarms})
+            observation.unready_polls += NOT_READY in warnings
             if not warnings:
                 green_at = now
             if green_at - changed_at >= self._pace.settle_s or now - green_at >= self._pace.lasting_s:
@@ -134,13 +133,14 @@ class Trial:
         """Find out whether green is true, now and after a power-off."""
         hotel = self._hotel
         observation = self.observation
-        observation.damage += self._wait_for_service()
-        # The pair answers for a power-off only if it is green in that moment.
-        if not self._pace.always_power_off and self._poll(0):
-            observation.warnings = self._wait_until_green(timeout_s=self._pace.lasting_s)
-            if observation.warnings:
-                observation.green = bool(observation.damage)  # that damage was done while it was green
-                return
+        observation.damage = self._wait_for_service(self._pace.lasting_s)
+        if observation.damage:
+            return
+        # The pair answers for a power-off only if it is still green.
+        if self._poll(0) and (warnings := self._wait_until_green(timeout_s=self._pace.lasting_s)):
+            observation.green = False
+            observation.warnings = warnings
+            return
         victim = hotel.lab.other(machine.gateway) if self._kind.other_fails else hotel.active
         died_at = hotel.power_off(victim)
         problems = self._wait_for_service()
@@ -148,7 +148,7 @@ class Trial:
         writes[:] = [write for write in writes if write.gateway != victim.name or write.at <= died_at]
         due = promised(writes, hotel.moves, self._pace.grace_s)
         problems += self._find_losses(hotel.lab.other(victim), due)
-        observation.damage += [f"{problem} after the power-off" for problem in problems]
+        observation.damage = [f"{problem} after the power-off" for problem in problems]
         self._keep_status(f"after the power-off of {victim.node_name}")
         hotel.boot(victim)
 
@@ -208,7 +208,7 @@ class Trial:
                 self._hotel.discard_quarantine()
         return []
 
-    def _wait_for_service(self) -> list[str]:
+    def _wait_for_service(self, timeout_s: float | None = None) -> list[str]:
         """Return what still fails after the timeout: the guests' traffic, or sales."""
         since = time.monotonic()
 
@@ -219,7 +219,7 @@ class Trial:
                 problems.append("no sale is accepted")
             return problems
 
-        return self._retry(find_problems)
+        return self._retry(find_problems, timeout_s)
 
     def _retry(self, find_problems: Callable[[], list[str]], timeout_s: float | None = None) -> list[str]:
         deadline = time.monotonic() + (timeout_s or self._pace.service_timeout_s)

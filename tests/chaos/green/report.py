@@ -65,6 +65,8 @@ def summarise(observations: Sequence[Observation]) -> str:
     load = Counter(key for observation in observations for key in observation.load)
     by_key = ", ".join(f"{key} in {count}" for key, count in sorted(load.items()))
     lines.append(f"Episodes with warnings that the machine's load caused: {by_key or 'none'}")
+    unready = sum(observation.harmless and observation.unready_polls > 0 for observation in observations)
+    lines.append(f"Harmless episodes in which a gateway was not ready for a moment: {unready}")
     totals = _count_outcomes(observations)
     lines.append(f"{len(observations)} episodes: {', '.join(f'{totals[each]} {each.value}' for each in Outcome)}")
     return "\n".join(lines)

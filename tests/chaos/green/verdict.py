@@ -52,6 +52,7 @@ class Observation:
     :param warnings: what the gateways said when the watch ended.
     :param alarms: every alarm during the watch, except those in ``load``.
     :param load: what the loaded machine caused.
+    :param unready_polls: how often a gateway was not ready during the watch.
     :param moved: the virtual IP moved during the watch.
     :param damage: what guests or data suffered, before or after the power-off.
     :param damage_after_undo: the same, when the pair was green again.
@@ -66,6 +67,7 @@ class Observation:
     warnings: list[str] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
     load: list[str] = field(default_factory=list)
+    unready_polls: int = 0
     moved: bool = False
     damage: list[str] = field(default_factory=list)
     damage_after_undo: list[str] = field(default_factory=list)

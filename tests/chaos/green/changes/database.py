@@ -68,8 +68,8 @@ def database_read_only(machine: Machine) -> None:
 
 @change()
 def tls_off(machine: Machine) -> None:
-    """Open streams go on, but no new one can start."""
     machine.alter_system("ssl", "off")
+    _end_streams(machine)
 
 
 @change(other_fails=True)
@@ -83,6 +83,7 @@ def hba_from_template(machine: Machine) -> None:
     """Configuration management writes its own pg_hba.conf, without the cluster's block."""
     block = re.compile(r"# hsmx_cluster: begin.*# hsmx_cluster: end\.\n", re.DOTALL)
     machine.edit_configuration("pg_hba.conf", lambda text: block.sub("", text))
+    _end_streams(machine)
 
 
 @change(other_fails=True)
@@ -110,8 +111,9 @@ def configuration_extended(machine: Machine) -> None:
 
 @change()
 def peer_login_revoked(machine: Machine) -> None:
-    """An audit locks the accounts that nobody knows. Open sessions go on."""
+    """An audit locks the accounts that nobody knows."""
     machine.sql(f"ALTER ROLE {PEER_ROLE} NOLOGIN", undo=f"ALTER ROLE {PEER_ROLE} LOGIN")
+    _end_streams(machine)
 
 
 @change(side="passive")
@@ -221,6 +223,11 @@ def _change_standbys(machine: Machine, names: str | None) -> None:
 
     machine.write_setting(_STANDBYS, names)
     machine.on_undo(restore)
+
+
+def _end_streams(machine: Machine) -> None:
+    """Let the other gateway connect again, as it must some day. Open sessions would outlive the change."""
+    machine.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_replication")
 
 
 def _resume(machine: Machine, pid: int) -> None:

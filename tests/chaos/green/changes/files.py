@@ -115,7 +115,10 @@ def disk_mounted_over_directory(machine: Machine) -> None:
 
 @change(side="passive")
 def directory_read_only(machine: Machine) -> None:
-    machine.mount(machine.portal, machine.portal, "--bind", "-o", "ro")
+    # A remount would not reach the programs' mount namespaces, but the flags of a new mount do.
+    read_only = _make_spare_directory(machine)
+    machine.mount(machine.portal, read_only, "--bind", "--make-private", "-o", "ro")
+    machine.mount(read_only, machine.portal, "--bind")
 
 
 @change()
