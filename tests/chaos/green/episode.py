@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import threading
 import time
 from collections import Counter
@@ -24,6 +25,8 @@ POLL_INTERVAL_S = 1.0
 #: A poll that is this late shows that the machine stood still. Its effects are excused for ``STALL_AGE_S``.
 STALL_S = 1.0
 STALL_AGE_S = 10.0
+#: So does this load average for each processor: the agents then wait their turn, even if the judge does not.
+STALL_LOAD = 4.0
 #: The agents check some things once a minute, and get time for a resync after that.
 RECOVERY_TIMEOUT_S = 120.0
 #: Polls in a row that make a pair green again.
@@ -178,7 +181,7 @@ class Trial:
         """Return what the gateways warn of, without what a busy machine always causes."""
         due = time.monotonic() + delay_s
         self._sleep(delay_s)
-        if time.monotonic() - due > STALL_S:
+        if time.monotonic() - due > STALL_S or os.getloadavg()[0] > STALL_LOAD * (os.cpu_count() or 1):
             self._stalled_at = time.monotonic()
         warnings = self._hotel.read_status()
         busy = {key for key in warnings if caused_by_load(key, stalled=False)}

@@ -27,6 +27,8 @@ from .writers import TABLES, Writers, connect, portal_of
 HEARTBEAT_MS = 500
 LEASE_S = 6
 _STATE_DISK = "128M"
+#: In an almost empty directory, the few files lost at a power-off would count as a mass deletion.
+_FIRST_PAGES = 50
 
 #: Gives a lab's gateways another version, before they start.
 Install = Callable[[Lab], None]
@@ -128,7 +130,10 @@ def open_hotel(wan: Wan, install: Install | None = None) -> Iterator[Hotel]:
         form(lab, "--lease-s", str(LEASE_S), heartbeat_ms=HEARTBEAT_MS, ipv6=False)
         routes = [] if lab.own_wan else [{"destination": "0.0.0.0/0", "via": lab.wan_router}]
         change_settings(lab.a, networks=[{"address": f"{ROOM.router}/16", "port": ROOM.port}], routes=routes)
-        yield Hotel(lab, stack)
+        hotel = Hotel(lab, stack)
+        for _ in range(_FIRST_PAGES):
+            hotel.writers.upload(lab.a, "pages")
+        yield hotel
 
 
 def mount_state_disk(gateway: Gateway) -> None:

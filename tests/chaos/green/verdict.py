@@ -109,7 +109,7 @@ def is_violation(observation: Observation) -> bool:
 def caused_by_load(key: str, stalled: bool) -> bool:
     """Return whether the machine's load explains a warning.
 
-    :param stalled: the judge itself was just held up for long.
+    :param stalled: the machine has just stood still, or is overloaded.
     """
     key = key.removeprefix("peer_")
     return key.startswith(_BUSY) or (stalled and (key == "peer" or key.startswith(_STALLED)))

@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import os
 import shutil
+import signal
 import tempfile
 from pathlib import Path
 
@@ -161,12 +162,22 @@ def authorized_keys_replaced(machine: Machine) -> None:
     keys = machine.gateway.state / ".ssh" / "authorized_keys"
     machine.on_undo(keys.write_text, keys.read_text())
     keys.write_text("# Managed centrally.\n")
+    _end_ssh_sessions(machine)
 
 
 @change(side="active")
 def home_opened_to_all(machine: Machine) -> None:
     """sshd trusts no keys in a home directory that others can write to."""
     machine.chmod(machine.gateway.state, 0o777)
+    _end_ssh_sessions(machine)
+
+
+def _end_ssh_sessions(machine: Machine) -> None:
+    """Let the other gateway log in again, as it must some day. An open session would outlive the change."""
+    for pid, title in machine.gateway.namespace.processes().items():
+        if title.startswith("sshd") and ": hsmx-cluster" in title:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
 
 
 def _change_mode_of_page(machine: Machine, mode: int) -> None:
