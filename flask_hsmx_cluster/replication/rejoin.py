@@ -6,7 +6,7 @@ Each change stream takes one of three ways:
 * **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
   are replaced from a snapshot (:mod:`.row_resync`), and replication continues from there.
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
-  are quarantined and replaced.
+  are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
 
 Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
 rows and position change in one commit. A gateway that is promoted during a rejoin keeps its ``dirty_key``. The peer
@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final, Literal
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import psycopg
 from psycopg import sql
@@ -38,10 +38,10 @@ from .connections import (
     snapshot,
     wait_for_flush,
 )
-from .names import SUBSCRIPTION
-from .pgoutput import Decoder
-from .promotion import Fork
-from .quarantine.store import Changes, Kept, Slot, Source, keep, peek
+from .names import SCHEMA, SUBSCRIPTION
+from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
+from .promotion import NOWHERE, Fork
+from .quarantine.store import Changes, Kept, Slot, Source, Values, keep, peek
 from .row_resync import Replacement
 from .scope import Scope
 
@@ -57,6 +57,10 @@ SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE
 """
 # Only what touches rows, and the descriptions of tables: D, I, R, T, U.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
+# Only what can bring a row into being, from a position on, and the descriptions of tables: I, U, R.
+_CREATED: Final = (
+    "COPY ({} WHERE get_byte(data, 0) IN (73, 85) AND lsn >= {} OR get_byte(data, 0) = 82) TO STDOUT (FORMAT binary)"
+)
 #: Marker in ``dirty_key``, in place of a table name: all positions are invalid, so compare every table. A
 #: subscription's name there means that its slot on the peer was recreated, so compare its tables.
 _EVERYTHING: Final = "*"
@@ -165,7 +169,9 @@ class _Rejoin:
         ]
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
-        self._was_passive = False
+        self._was_passive = self._older_here = self._older_there = False
+        self._remade: Sequence[_Branch] = ()  # their slots on the peer lack what it changed since the fork
+        self._with_deletions: Sequence[_Branch] = ()  # only a comparison shows which of their rows were deleted here
         self._kept = self._replaced = 0
 
     def _start(self, subscription: str, fork: Fork) -> str:
@@ -176,7 +182,7 @@ class _Rejoin:
 
     def run(self) -> Rejoined:
         begun = time.monotonic()
-        subscriptions.drop_if_slotless(self._own)
+        self._drop_altered()
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
         lost_here = [
@@ -191,7 +197,14 @@ class _Rejoin:
         ]
         back = self._went_back() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
-        remade = self._reset_positions() if back else lost_there
+        # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
+        streams = subscriptions.streams(self._own)
+        unwritten = bool(streams) and all(stream.enabled for stream in streams)
+        restored = self._older_here or self._older_there or _EVERYTHING in left_here
+        with_differences = [] if unwritten and not restored else unknown
+        if not self._older_here:  # else it lacks rows because they are newer than its data
+            self._with_deletions = [branch for branch in with_differences if self._older_there or branch in lost_here]
+        remade = self._remade = self._reset_positions() if back else lost_there
         for branch in lost_here:
             self._reasons.append(
                 Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
@@ -212,11 +225,17 @@ class _Rejoin:
         ways: dict[str, Way] = {}
         for branch in self._branches:
             compare = bool(left_there) or branch in unknown + remade
-            ways[branch.subscription] = self._join(branch, branch in unknown, compare)
+            ways[branch.subscription] = self._join(branch, branch in with_differences, compare)
         for connection in (self._peer, self._own):  # all tables that are still shared are equal now
             connection.execute("DELETE FROM hsmx_cluster.dirty_key")
         self._reset_own_slots(lost_here)
         return Rejoined(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
+
+    def _drop_altered(self) -> None:
+        """Drop the subscriptions if somebody has changed one, and have its tables compared."""
+        if altered := [stream.name for stream in subscriptions.streams(self._own) if stream.altered]:
+            self._own.execute(_MARK, (altered,))
+            subscriptions.forget_subscriptions(self._own)
 
     def _followed(self) -> bool:
         """Return whether this gateway was passive to the end: then it has no unreplicated writes.
@@ -256,6 +275,7 @@ class _Rejoin:
         reasons = [timelines.went_back(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions]
         reasons.append(timelines.followed_older(self._peer, self._own))
         there = next(filter(None, reasons), "")
+        self._older_here, self._older_there = bool(here), bool(there)
         if here:
             self._reasons.append(Sentence("This gateway's database went back in time: %(evidence)s", evidence=here))
         if there:
@@ -312,7 +332,10 @@ class _Rejoin:
                 Sentence("Install the same firmware on both gateways."),
             )
         way: Way = "resume"
-        needed, stalled = bool(compare or dirty or unsure), branch.subscription in self._stalled
+        needed, stalled = (
+            bool(compare or dirty or unsure or self._lost_origin(branch)),
+            branch.subscription in self._stalled,
+        )
         if needed or stalled or self._backlog(branch) > self._most_applied:
             way = "compare" if compare else "replace"
             self._stop(branch)
@@ -338,6 +361,11 @@ class _Rejoin:
         subscriptions.record_followed(self._own, tables.values())
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return way
+
+    def _lost_origin(self, branch: _Branch) -> bool:
+        """Return whether the stream was read by a subscription that is gone, with the record of what it had applied."""
+        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
+        return stream.origin_lsn == NOWHERE and self._position(branch) != branch.start_lsn
 
     def _stop(self, branch: _Branch) -> None:
         """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
@@ -412,22 +440,50 @@ class _Rejoin:
             replacement.keep_bases()
             if keep_differences or unsure:
                 only = None if keep_differences else unsure
-                self._kept += replacement.keep_differences(uuid4(), self._source, only)
+                batch = uuid4()
+                self._kept += replacement.keep_differences(batch, self._source, only)
+                self._kept += self._keep_deletions(replacement, batch, branch, position, tables, unsure)
             replacement.apply()
             wait_for_flush(self._peer, position)
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
         self._replaced += replacement.rows
 
+    def _keep_deletions(
+        self,
+        replacement: Replacement,
+        batch: UUID,
+        branch: _Branch,
+        position: str,
+        tables: Sequence[SharedTable],
+        unsure: frozenset[Name],
+    ) -> int:
+        """Quarantine the deletions that no slot has. A table that was never replicated lacks rows anyway."""
+        if branch not in self._with_deletions:
+            return 0
+        names = {(table.schema, table.name) for table in tables if table.schema != SCHEMA} - unsure
+        if branch not in self._remade:
+            query = sql.SQL(_CREATED).format(peek(branch.peer_slot, position, branch.publications), branch.start_lsn)
+            with self._read_slot(branch, query) as messages:
+                return replacement.keep_deletions(batch, self._source, names, _created(Changes(tables), messages))
+        if branch.subscription == SUBSCRIPTION:
+            return replacement.keep_deletions(batch, self._source, names, None)
+        return 0  # each new row of a log would count as deleted
+
     def _add_changed(self, replacement: Replacement, changes: Changes, branch: _Branch, position: str) -> None:
         """Note the keys that the active gateway has changed since the fork."""
         query = sql.SQL(_TOUCHED).format(peek(branch.peer_slot, position, branch.publications))
+        with self._read_slot(branch, query) as messages:
+            for message in Decoder(changes.columns).decode_all(messages):
+                for name, key in changes.touched(message):
+                    replacement.add(name, key, ours=False)
+
+    @contextmanager
+    def _read_slot(self, branch: _Branch, query: sql.Composed) -> Iterator[Iterator[bytes]]:
+        """Give the messages that a query copies from the slot on the active gateway."""
         self._wait_for_slot(branch.peer_slot)
-        decoder = Decoder(changes.columns)
         with self._peer.cursor() as cursor, cursor.copy(query) as copy:
             copy.set_types(["bytea"])
-            for (data,) in copy.rows():
-                for name, key in changes.touched(decoder.decode(data)):
-                    replacement.add(name, key, ours=False)
+            yield (data for (data,) in copy.rows())
 
     def _wait_for_slot(self, slot: str) -> None:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
@@ -450,6 +506,24 @@ class _Rejoin:
                 (branch.own_slot,),
             )
         subscriptions.make_slots(self._own, self._scope, self._gateways.peer_id)
+
+
+def _created(changes: Changes, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
+    """Yield the keys that a stream brings into being. The key of a table without one is the whole row."""
+    for change in Decoder().decode_all(messages):
+        if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
+            continue
+        key = table.key or table.columns
+        new = _values(change.relation, change.new, key)
+        old = _values(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
+        if old | new != old:
+            yield (table.schema, table.name), old | new
+
+
+def _values(relation: Relation, row: Row, names: Collection[str]) -> Values:
+    """Return the named values of a row, except unchanged TOASTed ones."""
+    pairs = zip(relation.columns, row, strict=True)
+    return {column.name: value for column, value in pairs if column.name in names and value is not UNCHANGED}
 
 
 @contextmanager

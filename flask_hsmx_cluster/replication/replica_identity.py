@@ -12,6 +12,7 @@ from psycopg import sql
 
 from .catalog import Relation, SharedTable
 from .connections import Connection, fetch_one
+from .names import SCHEMA
 from .scope import digest
 
 #: From this version on PostgreSQL refuses generated columns in a replica identity.
@@ -19,6 +20,11 @@ _GENERATED_REFUSED: Final = 180000
 _NOTE: Final = "INSERT INTO hsmx_cluster.identified VALUES ({}) ON CONFLICT DO NOTHING"
 _RESET: Final = b"""
 SELECT hsmx_cluster.identify(relation, NULL, 'DEFAULT') FROM hsmx_cluster.identified JOIN pg_class ON oid = relation
+"""
+_CLUSTER_TABLES_WITHOUT_KEY: Final = b"""
+SELECT relname::text FROM pg_class c WHERE relnamespace = 'hsmx_cluster'::regnamespace AND relkind = 'r'
+    AND relpersistence = 'p' AND relreplident = 'd'
+    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary)
 """
 #: An apply worker compares whole rows by the default operator class of each column's type.
 _EQUALITY: Final = """
@@ -45,6 +51,12 @@ def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[s
                     yield sql.SQL(_NOTE).format(table.oid)
     for name in sorted(incomparable):
         yield sql.SQL(_EQUALITY).format(type=sql.SQL(name), name=sql.Identifier(f"text_ops_{digest(name)}"))
+
+
+def identify_cluster_tables(connection: Connection) -> None:
+    """Give the cluster's own tables an identity. The host may publish them, for example with ``FOR ALL TABLES``."""
+    for (name,) in connection.execute(_CLUSTER_TABLES_WITHOUT_KEY).fetchall():
+        connection.execute(sql.SQL("ALTER TABLE {} REPLICA IDENTITY FULL").format(sql.Identifier(SCHEMA, name)))
 
 
 def reset(connection: Connection) -> None:

@@ -7,18 +7,19 @@ subscription's origin, so rows and position still match after a crash.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from psycopg import sql
+from psycopg.types.json import Jsonb
 
 from .catalog import Name, SharedTable, counterparts
 from .connections import Connection
 from .quarantine.filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON
-from .quarantine.store import Source
+from .quarantine.store import Source, Values
 from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, text, unchecked
 from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
 
@@ -34,6 +35,7 @@ WHERE schema_name = %s AND table_name = %s AND key IS NOT NULL
 _DIRTY_TABLES: Final = b"""
 SELECT schema_name, table_name, bool_or(key IS NULL) FROM hsmx_cluster.dirty_key GROUP BY 1, 2
 """
+_CREATED_KEYS: Final = b"CREATE TEMP TABLE hsmx_created (schema_name text, table_name text, key jsonb) ON COMMIT DROP"
 _FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = %s AND table_name = %s"
 
 
@@ -84,6 +86,14 @@ class _Table:
             n_is_o=rows.same(rows.key("n"), rows.key("o")),
             k_is_o=rows.same(rows.key("k"), rows.key("o")),
         )
+
+    def pairing(self) -> tuple[sql.Composed, sql.Composed]:
+        """Return SQL that pairs an old row with its new one, and SQL for the column ``nth`` that both need for it."""
+        if self.shared.key:
+            return self.statement("{n_is_o}"), sql.SQL("1").format()
+        old, new, either = (row_text(self.ours.fields(alias)) for alias in ("o", "n", ""))
+        same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)  # a row may be there several times
+        return same, sql.SQL("row_number() OVER (PARTITION BY {})").format(either)
 
     def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
         """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
@@ -251,11 +261,7 @@ class Replacement:
                 continue
             rows = table.ours
             old, new = row_text(rows.fields("o")), row_text(rows.fields("n"))
-            if table.shared.key:
-                same, nth = table.statement("{n_is_o}"), sql.SQL("1").format()
-            else:  # a row may be there several times
-                same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)
-                nth = sql.SQL("row_number() OVER (PARTITION BY {})").format(row_text(rows.fields("")))
+            same, nth = table.pairing()
             kept += self._run(
                 "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
                 "schema_name, table_name, operation, key, new_row, old_row, note) "
@@ -280,6 +286,45 @@ class Replacement:
                 row=table.as_json("o"),
                 new_row=table.as_json("n"),
                 found=sql.Literal(FOUND_BY_COMPARISON),
+            )
+        return kept
+
+    def keep_deletions(
+        self, batch: UUID, source: Source, only: Collection[Name], created: Iterable[tuple[Name, Values]] | None
+    ) -> int:
+        """Quarantine a deletion for each row that is about to come back, when no slot has its history.
+
+        :param only: of these tables.
+        :param created: the keys that the peer has created since the fork, which were never here. If they are unknown,
+            the deletions get no base, so that each is a conflict for an operator to decide.
+        """
+        self._own.execute(_CREATED_KEYS)
+        with self._own.cursor() as cursor, cursor.copy("COPY pg_temp.hsmx_created FROM STDIN") as copy:
+            for name, key in created or ():
+                copy.write_row((*name, Jsonb(key)))
+        self._own.execute("ANALYZE pg_temp.hsmx_created")
+        kept = 0
+        for table in (table for name, table in self._touched() if name in only):
+            same, nth = table.pairing()
+            kept += self._run(
+                "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
+                "schema_name, table_name, operation, key, old_row, note) "
+                "SELECT {batch}, {node}, {term}, 0, pg_current_wal_lsn(), now(), {schema}, {name}, 'delete', "
+                "{row_key}, {base}, {note} FROM (SELECT *, {nth} AS nth FROM {new}) AS n "
+                "WHERE NOT EXISTS (SELECT FROM (SELECT *, {nth} AS nth FROM ({select} AND {touched}) AS o) AS o "
+                "WHERE {same}) AND NOT EXISTS (SELECT FROM (TABLE pg_temp.hsmx_created UNION ALL "
+                "SELECT schema_name, table_name, key FROM hsmx_cluster.dirty_key) AS d "
+                "WHERE d.schema_name = {schema} AND d.table_name = {name} AND d.key = {row_key})",
+                table,
+                same=same,
+                nth=nth,
+                select=table.ours.select(table.shared.columns),
+                batch=sql.Literal(batch),
+                node=sql.Literal(source.node),
+                term=sql.Literal(source.term),
+                row_key=table.as_json("n", table.shared.key),
+                base=sql.NULL if created is None else table.as_json("n"),
+                note=sql.Literal(FOUND_BY_COMPARISON),
             )
         return kept
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psycopg import sql
 
 from ..sentence import Sentence
-from . import event_triggers, replica_identity, search_path
+from . import event_triggers, long_values, publication_checks, replica_identity, search_path
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
 from .row_sql import identifiers
@@ -414,7 +414,10 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_FUNCTIONS)
+        connection.execute(long_values.FUNCTION)
+        connection.execute(publication_checks.TABLES)
         event_triggers.install(connection)
+        replica_identity.identify_cluster_tables(connection)
         let_owners_read(connection)
         if not present:
             connection.execute(COMMIT_CHECK)

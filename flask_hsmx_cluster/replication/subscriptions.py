@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import ObjectInUse
 
 from ..sentence import Sentence
-from . import event_triggers, replica_identity, search_path, table_checks
+from . import event_triggers, long_values, publication_checks, replica_identity, search_path, table_checks
 from .access import give_to_apply_role
 from .catalog import Name, SharedTable
 from .connections import Connection, DatabaseFailure, failures, fetch_one, table
@@ -32,6 +32,7 @@ from .names import (
 )
 from .row_sql import identifiers
 from .schema import let_owners_read
+from .schema import peer_id as recorded_peer_id
 from .scope import Scope, TableScope
 from .sequences import Sequences
 
@@ -97,6 +98,8 @@ class Stream:
         without a worker.
     :param error_count: worker errors since the statistics were reset.
     :param apply_errors: the same without table synchronisation errors.
+    :param altered: somebody has given it other publications or another slot, so it may have missed rows.
+    :param blocked_by: the process whose lock its worker waits for.
     """
 
     name: str
@@ -106,10 +109,12 @@ class Stream:
     reported_lsn: str
     error_count: int
     apply_errors: int = 0
+    altered: bool = False
+    blocked_by: int | None = None
 
 
 def publish(connection: Connection, scope: Scope) -> None:
-    """Recreate the publications for a scope.
+    """Recreate the publications for a scope. If somebody had changed one, drop the slot that has missed rows.
 
     :raises DatabaseFailure: a table is missing.
     """
@@ -121,13 +126,28 @@ def publish(connection: Connection, scope: Scope) -> None:
     with failures(Sentence("The shared tables cannot be published")), connection.transaction():
         for statement in adjustments(connection, scope):
             connection.execute(statement)
+        publication_checks.mark_gaps(connection)
         # A row written while the publications are missing would block the slot permanently.
         unpublish(connection)
         _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
         _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
         _create(connection, PUBLICATION_BULK, [*map(_published, bulk)], _ALL)
+        publication_checks.record(connection)
         event_triggers.declare(connection, scope)
         let_owners_read(connection)
+    _drop_incomplete_slots(connection)
+
+
+def _drop_incomplete_slots(connection: Connection) -> None:
+    """Drop the slots of publications that were altered. A peer of any version resyncs after a lost slot."""
+    with failures(Sentence("A replication slot cannot be dropped")):
+        if not (gaps := publication_checks.gaps(connection)):
+            return
+        log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
+        for subscription, publications in PUBLICATIONS_OF.items():
+            if set(publications) & set(gaps):
+                _drop_slot(connection, slot_of(subscription, recorded_peer_id(connection)))
+        publication_checks.clear_gaps(connection)
 
 
 def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
@@ -136,6 +156,7 @@ def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
     return [
         *replica_identity.changes(connection, tables),
         *search_path.changes(connection, tables),
+        *long_values.changes(connection, tables),
         *Sequences(connection, scope).changes(connection, tables),
     ]
 
@@ -196,6 +217,12 @@ def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
                 connection.execute("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", (slot,))
 
 
+def make_first_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+    """Create the slots for a peer that shares no data yet. Later, a missing slot must show that changes were lost."""
+    if not fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node"):
+        make_slots(connection, scope, peer_id)
+
+
 def lost(connection: Connection, slot: str) -> bool:
     """Return whether a slot is missing or unusable."""
     found = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
@@ -211,19 +238,14 @@ def remake_slot(connection: Connection, slot: str) -> None:
 
 
 def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
-    """On the passive gateway, recreate fork slots that were invalidated, for example by a large initial copy.
+    """On the passive gateway, recreate fork slots that were dropped, or invalidated by a large initial copy.
 
     No change is lost, since all data came from the peer.
     """
     with failures(Sentence("A lost replication slot cannot be replaced")):
-        lost = connection.execute(
-            b"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE wal_status = 'lost' "
-            b"AND slot_name = ANY(%s)",
-            ([slot_of(name, peer_id) for name in subscriptions(scope)],),
-            prepare=True,
-        ).fetchall()
-    if lost:
-        make_slots(connection, scope, peer_id)
+        for slot in (slot_of(name, peer_id) for name in subscriptions(scope)):
+            if lost(connection, slot):
+                remake_slot(connection, slot)
 
 
 def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str = "") -> None:
@@ -263,7 +285,9 @@ def _drop_slot(connection: Connection, name: str) -> None:
             "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = %s AND active", (name,)
         )
         try:
-            connection.execute("SELECT pg_drop_replication_slot(%s)", (name,))
+            connection.execute(
+                "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s", (name,)
+            )
         except ObjectInUse:
             if time.monotonic() > deadline:
                 raise
@@ -340,7 +364,8 @@ def streams(connection: Connection) -> list[Stream]:
     rows = connection.execute(
         b"""SELECT s.subname, s.subenabled, w.pid, pg_replication_origin_progress('pg_' || s.oid, true)::text,
                    w.latest_end_lsn::text,
-                   coalesce(e.apply_error_count + e.sync_error_count, 0), coalesce(e.apply_error_count, 0)
+                   coalesce(e.apply_error_count + e.sync_error_count, 0), coalesce(e.apply_error_count, 0),
+                   s.subpublications, coalesce(s.subslotname::text, ''), (pg_blocking_pids(w.pid))[1]
             FROM pg_subscription s
             LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
             LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
@@ -350,9 +375,24 @@ def streams(connection: Connection) -> list[Stream]:
         prepare=True,
     ).fetchall()
     return [
-        Stream(name, on, pid, lsn or "0/0", reported or "0/0", *errors)
-        for name, on, pid, lsn, reported, *errors in rows
+        Stream(
+            name,
+            enabled,
+            pid,
+            origin or "0/0",
+            reported or "0/0",
+            errors,
+            apply_errors,
+            altered=set(publications) != set(PUBLICATIONS_OF[name]) or not _is_slot_of(name, slot),
+            blocked_by=blocker,
+        )
+        for name, enabled, pid, origin, reported, errors, apply_errors, publications, slot, blocker in rows
     ]
+
+
+def _is_slot_of(subscription: str, slot: str) -> bool:
+    consumer = slot.removeprefix("hsmx_")
+    return slot == slot_of(subscription, consumer)
 
 
 def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
@@ -372,17 +412,6 @@ def disable(connection: Connection) -> None:
     with failures(Sentence("A subscription cannot be disabled")):
         for stream in streams(connection):
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
-
-
-def drop_if_slotless(connection: Connection) -> None:
-    """Drop our subscriptions if one has no slot: before version 0.2 a drop in steps may have been interrupted."""
-    if fetch_one(
-        connection,
-        "SELECT EXISTS (SELECT FROM pg_subscription WHERE subslotname IS NULL AND subname = ANY(%s) "
-        "AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()))",
-        list(PUBLICATIONS_OF),
-    ):
-        forget_subscriptions(connection)
 
 
 def forget_subscriptions(connection: Connection) -> None:
