@@ -12,9 +12,11 @@ from ..agent.workers import ReplicatorProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import RequestRefused
 from ..linux.clock import boot_time_s
+from ..readiness import Proof
 from ..sentence import Sentence, joined
 from . import preflight
 from .scope import Scope
+from .stream_health import StreamHealth
 
 #: Timeout of the replicator's checks, which also query the peer's database, s.
 CHECK_TIMEOUT_S = 20.0
@@ -29,6 +31,8 @@ GONE_S = 3.0
 CALM_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
 WHY_INTERVAL_S = 3.0
+#: The peer's alarms that already say why a stream is behind.
+_CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
 _AFTER_UPGRADE = Sentence(
     "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
     "gateways share are still replicated."
@@ -96,6 +100,7 @@ class DataChecks:
         self._link = link
         self._scope = scope
         self._watch = ApplyWatch()
+        self._streams = StreamHealth()
         self._shown: dict[str, Any] = {}
         self._trouble: _Trouble | None = None
         self._differ: Alarm | None = None
@@ -121,10 +126,12 @@ class DataChecks:
             time.sleep(POLL_S)
         raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
-    def seen(self, shown: dict[str, Any], role: str, peer_active: bool) -> None:
+    def seen(self, shown: dict[str, Any], role: str, peer_role: str) -> None:
         """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
         now = boot_time_s()
+        outdated = _outdates_checks(self._shown, shown)
         self._shown = shown
+        self._streams.update(shown, role, peer_role)
         following = shown["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
@@ -135,10 +142,10 @@ class DataChecks:
         elif not under_way:
             self._trouble = None
         if not (under_way and self._watch.stopped):  # an attempt to get past the change does not end the alarm
-            self._watch.look(shown["streams"], now, role == "passive" and peer_active and not under_way)
-        if self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S:
+            self._watch.look(shown["streams"], now, role == "passive" and peer_role == "active" and not under_way)
+        if outdated or (self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S):
             self._asked_why = now
-            self._link.ask("check", passive=True)
+            self._link.ask("check", passive=role == "passive")
 
     def take_peer_facts(self, facts: Mapping[str, Any]) -> None:
         """Process the peer's scope and alarms."""
@@ -186,6 +193,10 @@ class DataChecks:
         lasting = problem if now - since >= PROBLEM_ALARM_S else None
         self.registry.update(self._present(lasting), now)
 
+    def proofs(self) -> Iterator[Proof]:
+        """Yield what was last observed of the change streams."""
+        return self._streams.proofs(self._cluster.role(), self._names()[1])
+
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
         return [
@@ -197,6 +208,7 @@ class DataChecks:
     def forget(self) -> None:
         """This gateway has left its cluster."""
         self._shown, self._trouble = {}, None
+        self._streams = StreamHealth()
         self.peer_silent(gone=True)
         self.registry.clear()
 
@@ -225,6 +237,11 @@ class DataChecks:
             )
         if self._watch.stopped:
             yield self._stopped(own, peer, findings)
+        yield from self._streams.lock_alarms(own, peer)
+        if not any(alarm.key.startswith(_CAUSES_OF_LAG) for alarm in self._peer_alarms):
+            yield from self._streams.lag_alarms(own, peer)
+        if report := self._streams.report:
+            findings += (finding.as_dict() for finding in report.findings)
         yield from _by_key(findings, own)
         if self._differ is not None:
             yield self._differ
@@ -296,6 +313,20 @@ class DataChecks:
             peer_name=peer_name,
             peer=peer,
         )
+
+
+def _outdates_checks(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
+    """Return whether something has happened between two reports that should not wait for the next periodic check."""
+    if _has_compared(now) and not _has_compared(before):
+        return True  # a subscription may have lost a table while the publication lacked it
+    digests = {report["outgoing"]["tables_digest"] for report in (before, now) if "outgoing" in report}
+    return len(digests) > 1
+
+
+def _has_compared(report: Mapping[str, Any]) -> bool:
+    """Return whether the last resync has finished, and compared tables."""
+    rejoined = report.get("following", {}).get("rejoined")
+    return bool(rejoined) and "compare" in rejoined["ways"].values()
 
 
 def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:

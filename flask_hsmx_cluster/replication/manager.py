@@ -6,7 +6,7 @@ import hashlib
 import hmac
 import logging
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
+from ..readiness import Proof
 from ..sentence import Sentence, joined
 from ..settings.model import Settings
 from . import peer_replies, preflight
@@ -131,6 +132,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._facts_at = float("-inf")
         self._when_shared: Callable[[], None] = lambda: None
         self._renewed = 0  # the number of the last check whose findings were acted on
+        self._restored_at = float("-inf")
         self._creating = False
         self._parted = ""  # the verb sent to the replicator since this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
@@ -214,6 +216,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._configure(wanted, 60.0, keep_lease=keep)
             self._worker.ask("check", passive=self._cluster.role() == "passive")
         self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
+        self._restore_publications()
         return Sentence("OK")
 
     def _renew(self, checked: Mapping[str, Any]) -> None:
@@ -221,6 +224,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
             self._renewed = checked["number"]
             self._configure(self._in_force, 60.0, keep_lease=True)
+
+    def _restore_publications(self) -> None:
+        """Recreate the publications if somebody has changed them since they were last created."""
+        outgoing = self._shown.get("outgoing")
+        if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._in_force:
+            self._configure(self._in_force, 60.0, keep_lease=True)
+            self._restored_at = boot_time_s()
 
     @contextmanager
     def ready_alone(self) -> Iterator[None]:
@@ -311,7 +321,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             elif role == "passive":
                 self._worker.ask("tend_passive")
             self._shown = self._worker.ask("look")
-            self._checks.seen(self._shown, role, peer is not None and peer["role"] == "active")
+            self._checks.seen(self._shown, role, peer["role"] if peer else "")
             self._unseen = None
         except ClusterError as error:  # the last report is outdated
             self._unseen = error
@@ -410,6 +420,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
         return Sentence("OK")
 
+    def proofs(self) -> Iterable[Proof]:
+        heads = self._cluster.heads()
+        if not self.shared or heads is None or heads.applied.settings.peer_of(self._cluster.node_id) is None:
+            return ()
+        return list(self._checks.proofs())
+
     def update_alarms(self) -> None:
         problem = self._problem or self._unseen
         formed = self._cluster.heads() is not None
@@ -467,7 +483,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- before a requested failover -------------------------------------------------------------------------
 
     def warm_up_handover(self) -> None:
-        """On the active gateway, before a requested failover: wait until the peer confirms writes quickly.
+        """On the active gateway, before a requested failover: wait until the peer confirms both streams quickly.
 
         Writes continue meanwhile. If the database itself has failed, the failover needs no confirmation.
 

@@ -13,6 +13,8 @@ from ..translate import gettext as _
 
 #: Grace period after a takeover before a read-only database is reported, s.
 WRITABLE_WITHIN_S = 5.0
+#: While commits are synchronous, these alarms are about the bulk stream.
+_BULK_BEHIND = ("data_behind", "peer_apply_blocked", "peer_apply_stopped")
 
 
 @dataclass(frozen=True)
@@ -115,6 +117,13 @@ def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWord
             _("The gateway retries automatically. Check PostgreSQL on this gateway."),
             facts=facts,
         )
+    if data["synchronous"] and any(alarm["key"] in _BULK_BEHIND for alarm in status["alarms"]):
+        return DataWords(
+            "bad",
+            _("%(peer)s has not stored the latest changes to the bulk tables.", peer=peer),
+            _at_risk(peer),
+            facts=facts,
+        )
     if data["synchronous"]:
         return DataWords("ok", _("Every write is confirmed by both gateways."), facts=facts)
     if status["peer"] is None:
@@ -194,7 +203,9 @@ def _passive(data: dict[str, Any], peer: str) -> DataWords:
             ),
             facts=facts,
         )
-    if streams and all(stream["enabled"] and stream["worker_pid"] for stream in streams):
+    if streams and all(
+        stream["enabled"] and stream["worker_pid"] and not stream.get("blocked_by") for stream in streams
+    ):
         return DataWords("ok", _("This gateway replicates from %(peer)s.", peer=peer), facts=facts)
     if any(stream["enabled"] for stream in streams):
         return DataWords(

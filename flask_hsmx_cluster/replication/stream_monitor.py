@@ -1,0 +1,106 @@
+"""Observes the change streams in the replicator.
+
+The active gateway notes its WAL position at each poll. A stream is proven up to the time of the newest note that the
+peer's apply worker has reported back. The worker reports only between transactions, so one that waits for a lock, fails
+or is frozen proves nothing. Each renewal of the write lease moves the position, so an idle pair is observed as well.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from typing import Final
+
+from ..errors import Finding
+from ..linux.clock import boot_time_s
+from . import publication_checks, subscriptions
+from .config import ReplicatorConfig
+from .connections import Connection, fetch_one
+from .names import SUBSCRIPTION_BULK
+from .stream_health import MAX_LAG_S, Delivery, StreamReport
+
+#: How often the published tables and other people's publications are checked, s.
+CATALOG_INTERVAL_S: Final = 5.0
+#: Polling interval while a failover waits for the bulk stream, s.
+POLL_INTERVAL_S: Final = 0.001
+#: Positions that are remembered. A stream that is further behind counts as not moving.
+MAX_POSITIONS: Final = 60
+#: The flushed position. For each named slot that is usable: what it has confirmed, and what its reader has reported.
+_POSITIONS: Final = b"""
+SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint, s.slot_name::text, (s.confirmed_flush_lsn - '0/0')::bigint,
+       (r.write_lsn - '0/0')::bigint
+FROM (SELECT) AS always
+LEFT JOIN pg_get_replication_slots() s ON s.slot_name = ANY(%s) AND s.wal_status <> 'lost'
+    AND s.confirmed_flush_lsn IS NOT NULL
+LEFT JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid
+"""
+_REPORTED: Final = b"""
+SELECT (r.write_lsn - '0/0')::bigint FROM pg_get_replication_slots() s
+JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid WHERE s.slot_name = %s AND r.write_lsn IS NOT NULL
+"""
+
+
+class StreamMonitor:
+    """Reports how far the peer has come in each stream, and whether the publications and slots are in order."""
+
+    def __init__(self) -> None:
+        self.lag_bytes = 0  #: of the stream that is furthest behind
+        self._positions: deque[tuple[float, int]] = deque(maxlen=MAX_POSITIONS)
+        self._delivered_at: dict[str, float] = {}
+        self._findings: list[Finding] = []
+        self._tables_digest = 0
+        self._catalog_checked_at = float("-inf")
+
+    def poll(self, connection: Connection, setup: ReplicatorConfig, writable: bool) -> StreamReport:
+        """Observe the streams. Call about once a second."""
+        now = boot_time_s()
+        slots = {name: subscriptions.slot_of(name, setup.peer_id) for name in subscriptions.subscriptions(setup.scope)}
+        rows = connection.execute(_POSITIONS, (list(slots.values()),), prepare=True).fetchall()
+        flushed = rows[0][0]
+        positions = {slot: (confirmed, reported) for _, slot, confirmed, reported in rows}
+        if not writable or (self._positions and flushed < self._positions[-1][1]):  # another term, or a restored server
+            self._positions.clear()
+            self._delivered_at = {}
+        if writable:
+            self._positions.append((now, flushed))
+        deliveries = []
+        for name, slot in slots.items():
+            confirmed, reported = positions.get(slot, (None, None))
+            if reported is None:
+                self._delivered_at.pop(name, None)
+            elif reached := [at for at, position in self._positions if position <= reported]:
+                self._delivered_at[name] = reached[-1]
+            lag_bytes = max(0, flushed - (reported or confirmed or flushed)) if writable else 0
+            deliveries.append(
+                Delivery(name, slot in positions, reported is not None, self._delivered_at.get(name), lag_bytes)
+            )
+        self.lag_bytes = max(delivery.lag_bytes for delivery in deliveries)
+        if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
+            self._catalog_checked_at = now
+            self._tables_digest = publication_checks.tables_digest(connection)
+            self._findings = list(publication_checks.check_foreign(connection))
+        altered = publication_checks.altered(connection)
+        return StreamReport(
+            now, writable, tuple(deliveries), tuple(altered), tuple(self._findings), self._tables_digest
+        )
+
+    def bulk_keeps_up(self) -> bool:
+        """Return whether the bulk stream was seen moving just now."""
+        return boot_time_s() - self._delivered_at.get(SUBSCRIPTION_BULK, float("-inf")) <= MAX_LAG_S
+
+
+def insert_position(connection: Connection) -> int:
+    """Return the WAL position after everything that was written so far."""
+    return int(fetch_one(connection, "SELECT pg_current_wal_insert_lsn() - '0/0'"))
+
+
+def wait_for_bulk(connection: Connection, peer_id: str, position: int, deadline: float) -> bool:
+    """Wait until the peer has applied the bulk stream up to a flushed position; False after the monotonic deadline."""
+    slot = subscriptions.slot_of(SUBSCRIPTION_BULK, peer_id)
+    while True:
+        row = connection.execute(_REPORTED, (slot,), prepare=True).fetchone()
+        if row is not None and row[0] >= position:
+            return True
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)

@@ -1,0 +1,90 @@
+"""Proofs and alarms from the replicator's observations of the change streams."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import Finding
+from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
+from flask_hsmx_cluster.replication.stream_health import (
+    LAG_ALARM_DELAY_S,
+    LOCK_ALARM_DELAY_S,
+    MAX_LAG_S,
+    Delivery,
+    StreamHealth,
+    StreamReport,
+)
+
+
+def reply(now: float, bulk_at: float | None = None, blocked_by: int | None = None, **changes: Any) -> dict[str, Any]:
+    """Return a reply to ``look`` in which the shared tables were delivered a second ago."""
+    shared = Delivery(SUBSCRIPTION, True, True, now - 1, 0)
+    bulk = Delivery(SUBSCRIPTION_BULK, True, True, bulk_at, 0)
+    return {
+        "outgoing": replace(StreamReport(now, True, (shared, bulk), (), ()), **changes).as_dict(),
+        "streams": [{"name": SUBSCRIPTION_BULK, "blocked_by": blocked_by}],
+        "follows": True,
+        "following": {"under_way": False},
+    }
+
+
+def proofs(health: StreamHealth, role: str) -> dict[str, tuple[bool, float | None]]:
+    return {proof.key: (proof.holds, proof.observed_at) for proof in health.proofs(role, "gw-b")}
+
+
+def test_each_stream_is_proven_as_of_its_last_delivery() -> None:
+    health = StreamHealth()
+    health.update(reply(100, bulk_at=100 - MAX_LAG_S), "active", "passive")
+    assert proofs(health, "active") == {"database_shared": (True, 99), "database_bulk": (True, 100 - MAX_LAG_S)}
+    health.update(reply(101, bulk_at=100 - MAX_LAG_S), "active", "passive")
+    assert proofs(health, "active") == {"database_shared": (True, 100), "database_bulk": (False, 101)}
+
+
+def test_nothing_is_proven_before_an_observation_in_the_present_role() -> None:
+    health = StreamHealth()
+    assert proofs(health, "active") == {"database_shared": (False, None)}
+    health.update(reply(100, bulk_at=99), "active", "passive")
+    assert proofs(health, "passive") == {"database_standby": (False, None)}
+
+
+def test_a_stream_of_a_changed_publication_proves_nothing() -> None:
+    health = StreamHealth()
+    health.update(reply(100, bulk_at=99, altered=("hsmx_cluster_bulk",)), "active", "passive")
+    assert proofs(health, "active")["database_bulk"] == (False, 100)
+
+
+@pytest.mark.parametrize(
+    ("changes", "holds"),
+    [
+        ({}, True),
+        ({"altered": ("hsmx_cluster",)}, False),
+        ({"deliveries": (Delivery(SUBSCRIPTION, False, False, None, 0),)}, False),
+        ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it."),)}, False),
+    ],
+)
+def test_the_passive_gateway_proves_what_it_needs_after_a_failover(changes: dict[str, Any], holds: bool) -> None:
+    health = StreamHealth()
+    health.update(reply(100, writable=False, **changes), "passive", "active")
+    assert proofs(health, "passive") == {"database_standby": (holds, 100)}
+
+
+@pytest.mark.parametrize(("peer_role", "alarms"), [("passive", ["data_behind"]), ("unknown", [])])
+def test_a_stream_that_stays_behind_is_an_alarm_while_the_peer_is_there(peer_role: str, alarms: list[str]) -> None:
+    health = StreamHealth()
+    raised = []
+    for now, bulk_at in ((100, 0), (99 + LAG_ALARM_DELAY_S, 0), (100 + LAG_ALARM_DELAY_S, 0), (200, 199)):
+        health.update(reply(now, bulk_at), "active", peer_role)
+        raised.append([alarm.key for alarm in health.lag_alarms("gw-a", "gw-b")])
+    assert raised == [[], [], alarms, []]
+
+
+def test_a_lasting_lock_is_an_alarm_that_names_its_session() -> None:
+    health = StreamHealth()
+    raised = []
+    for step, pid in enumerate((17, 4711, 4711, None)):
+        health.update(reply(step * LOCK_ALARM_DELAY_S, blocked_by=pid), "passive", "active")
+        raised.append([alarm.remedy.rpartition(" ")[2] for alarm in health.lock_alarms("gw-b", "gw-a")])
+    assert raised == [[], [], ["pg_terminate_backend(4711)"], []]
