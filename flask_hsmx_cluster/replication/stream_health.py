@@ -36,13 +36,19 @@ class Delivery:
     :param has_slot: its replication slot is usable.
     :param connected: the peer's apply worker reads the slot.
     :param delivered_at: boot time up to which the peer has applied all changes, s; None if that was not seen.
+    :param lag_s: age of the oldest noted position that the peer has not reached.
     """
 
     subscription: str
     has_slot: bool
     connected: bool
     delivered_at: float | None
+    lag_s: float
     lag_bytes: int
+
+    @property
+    def keeps_up(self) -> bool:
+        return self.delivered_at is not None and self.lag_s <= MAX_LAG_S
 
 
 @dataclass(frozen=True)
@@ -73,9 +79,6 @@ class StreamReport:
         altered = tuple(data["altered"])
         return cls(data["observed_at"], data["writable"], deliveries, altered, findings, data["tables_digest"])
 
-    def keeps_up(self, delivery: Delivery) -> bool:
-        return delivery.delivered_at is not None and self.observed_at - delivery.delivered_at <= MAX_LAG_S
-
 
 class StreamHealth:
     """The state of the streams on this gateway, from the replicator's replies to ``look``."""
@@ -103,7 +106,7 @@ class StreamHealth:
         self._behind_since = {
             delivery.subscription: self._behind_since.get(delivery.subscription, now)
             for delivery in report.deliveries
-            if expected and not report.keeps_up(delivery)
+            if expected and not delivery.keeps_up
         }
 
     def proofs(self, role: str, peer: str) -> Iterator[Proof]:
@@ -170,7 +173,7 @@ def _prove_delivery(report: StreamReport, delivery: Delivery, peer: str) -> Proo
     key, subject = _PROOFS[delivery.subscription]
     if report.altered:
         return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)
-    if not report.keeps_up(delivery):
+    if not delivery.keeps_up:
         return Proof(key, subject, False, _behind(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S)
     text = Sentence("%(peer)s has stored the latest changes.", peer=peer)
     return Proof(key, subject, True, text, delivery.delivered_at, MAX_REPORT_AGE_S)

@@ -17,7 +17,7 @@ from . import publication_checks, subscriptions
 from .config import ReplicatorConfig
 from .connections import Connection, fetch_one
 from .names import SUBSCRIPTION_BULK
-from .stream_health import MAX_LAG_S, Delivery, StreamReport
+from .stream_health import Delivery, StreamReport
 
 #: How often the published tables and other people's publications are checked, s.
 CATALOG_INTERVAL_S: Final = 5.0
@@ -44,9 +44,8 @@ class StreamMonitor:
     """Reports how far the peer has come in each stream, and whether the publications and slots are in order."""
 
     def __init__(self) -> None:
-        self.lag_bytes = 0  #: of the stream that is furthest behind
         self._positions: deque[tuple[float, int]] = deque(maxlen=MAX_POSITIONS)
-        self._delivered_at: dict[str, float] = {}
+        self._deliveries: tuple[Delivery, ...] = ()
         self._findings: list[Finding] = []
         self._tables_digest = 0
         self._catalog_checked_at = float("-inf")
@@ -60,33 +59,36 @@ class StreamMonitor:
         positions = {slot: (confirmed, reported) for _, slot, confirmed, reported in rows}
         if not writable or (self._positions and flushed < self._positions[-1][1]):  # another term, or a restored server
             self._positions.clear()
-            self._delivered_at = {}
         if writable:
             self._positions.append((now, flushed))
-        deliveries = []
-        for name, slot in slots.items():
-            confirmed, reported = positions.get(slot, (None, None))
-            if reported is None:
-                self._delivered_at.pop(name, None)
-            elif reached := [at for at, position in self._positions if position <= reported]:
-                self._delivered_at[name] = reached[-1]
-            lag_bytes = max(0, flushed - (reported or confirmed or flushed)) if writable else 0
-            deliveries.append(
-                Delivery(name, slot in positions, reported is not None, self._delivered_at.get(name), lag_bytes)
-            )
-        self.lag_bytes = max(delivery.lag_bytes for delivery in deliveries)
+        self._deliveries = tuple(self._delivery(name, positions.get(slot)) for name, slot in slots.items())
         if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
             self._catalog_checked_at = now
             self._tables_digest = publication_checks.tables_digest(connection)
             self._findings = list(publication_checks.check_foreign(connection))
         altered = publication_checks.altered(connection)
-        return StreamReport(
-            now, writable, tuple(deliveries), tuple(altered), tuple(self._findings), self._tables_digest
-        )
+        return StreamReport(now, writable, self._deliveries, tuple(altered), tuple(self._findings), self._tables_digest)
+
+    def _delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> Delivery:
+        """Compare the noted positions with those that a slot has confirmed and that its reader has reported."""
+        if slot is None:
+            return Delivery(subscription, False, False, None, 0.0, 0)
+        confirmed, reported = slot
+        reached = confirmed if reported is None else reported
+        delivered = [at for at, position in self._positions if reported is not None and position <= reported]
+        pending = [(at, position) for at, position in self._positions if position > reached]
+        lag_s = pending[-1][0] - pending[0][0] if pending else 0.0
+        lag_bytes = pending[-1][1] - reached if pending else 0
+        return Delivery(subscription, True, reported is not None, max(delivered, default=None), lag_s, lag_bytes)
+
+    @property
+    def lag_bytes(self) -> int:
+        """The lag of the stream that was furthest behind at the last poll."""
+        return max((delivery.lag_bytes for delivery in self._deliveries), default=0)
 
     def bulk_keeps_up(self) -> bool:
-        """Return whether the bulk stream was seen moving just now."""
-        return boot_time_s() - self._delivered_at.get(SUBSCRIPTION_BULK, float("-inf")) <= MAX_LAG_S
+        """Return whether there is a bulk stream, and it kept up at the last poll."""
+        return any(delivery.subscription == SUBSCRIPTION_BULK and delivery.keeps_up for delivery in self._deliveries)
 
 
 def insert_position(connection: Connection) -> int:

@@ -21,8 +21,8 @@ from flask_hsmx_cluster.replication.stream_health import (
 
 def reply(now: float, bulk_at: float | None = None, blocked_by: int | None = None, **changes: Any) -> dict[str, Any]:
     """Return a reply to ``look`` in which the shared tables were delivered a second ago."""
-    shared = Delivery(SUBSCRIPTION, True, True, now - 1, 0)
-    bulk = Delivery(SUBSCRIPTION_BULK, True, True, bulk_at, 0)
+    shared = Delivery(SUBSCRIPTION, True, True, now - 1, 0, 0)
+    bulk = Delivery(SUBSCRIPTION_BULK, True, True, bulk_at, now - (bulk_at or 0), 0)
     return {
         "outgoing": replace(StreamReport(now, True, (shared, bulk), (), ()), **changes).as_dict(),
         "streams": [{"name": SUBSCRIPTION_BULK, "blocked_by": blocked_by}],
@@ -61,7 +61,7 @@ def test_a_stream_of_a_changed_publication_proves_nothing() -> None:
     [
         ({}, True),
         ({"altered": ("hsmx_cluster",)}, False),
-        ({"deliveries": (Delivery(SUBSCRIPTION, False, False, None, 0),)}, False),
+        ({"deliveries": (Delivery(SUBSCRIPTION, False, False, None, 0, 0),)}, False),
         ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it."),)}, False),
     ],
 )
