@@ -203,7 +203,7 @@ class _Rejoin:
         restored = self._older_here or self._older_there or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
         if not self._older_here:  # else it lacks rows because they are newer than its data
-            self._with_deletions = [branch for branch in with_differences if self._older_there or branch in lost_here]
+            self._with_deletions = [branch for branch in with_differences if branch in lost_here]
         remade = self._remade = self._reset_positions() if back else lost_there
         for branch in lost_here:
             self._reasons.append(
@@ -365,7 +365,7 @@ class _Rejoin:
     def _lost_origin(self, branch: _Branch) -> bool:
         """Return whether the stream was read by a subscription that is gone, with the record of what it had applied."""
         stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
-        return stream.origin_lsn == NOWHERE and self._position(branch) != branch.start_lsn
+        return not stream.enabled and stream.origin_lsn == NOWHERE and self._position(branch) != branch.start_lsn
 
     def _stop(self, branch: _Branch) -> None:
         """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
