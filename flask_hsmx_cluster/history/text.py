@@ -287,6 +287,8 @@ _ALARMS = {
     "degraded": Sentence("writes confirmed by one gateway only"),
     "wal_kept": Sentence("WAL kept for the other gateway"),
     "apply_stopped": Sentence("changes that cannot be applied"),
+    "apply_blocked": Sentence("changes that wait for a lock"),
+    "data_behind": Sentence("replication is behind"),
     "not_following": Sentence("replication stopped"),
     "scopes_differ": Sentence("shared tables differ"),
     "data_problem": Sentence("database"),

@@ -241,7 +241,7 @@ BEGIN
         -- DISABLE TRIGGER ALL and ENABLE TRIGGER ALL are meant for the host's own triggers.
         FOR each IN
             SELECT tgrelid::regclass AS relation, tgname, tgname = 'hsmx_cluster_mirror' AS mirrors FROM pg_trigger
-            WHERE tgname ~ '^hsmx_cluster_(guard|mirror$)'
+            WHERE tgname ~ '^(zz_hsmx_cluster_|hsmx_cluster_(guard|mirror$))'
                 AND tgenabled::text <> CASE tgname WHEN 'hsmx_cluster_mirror' THEN 'R' ELSE 'O' END
         LOOP
             EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', each.relation,

@@ -21,6 +21,7 @@ from . import (
     follow,
     promotion,
     schema,
+    stream_monitor,
     subscriptions,
     table_checks,
     timelines,
@@ -79,6 +80,7 @@ class Replicator:
         self.commits = CommitControl(self._open)
         self.audit = ServerAudit(self._open, self._open_peer_as_follower)
         self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
+        self.outgoing = stream_monitor.StreamMonitor()
         self.verifying = Verifying()
         self._flush_control = FlushControl(
             self._open,
@@ -132,7 +134,7 @@ class Replicator:
             connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
         if setup.peer is not None:
             self._admit(connection, setup.peer)
-            subscriptions.make_slots(connection, setup.scope, setup.peer_id)
+            subscriptions.make_first_slots(connection, setup.scope, setup.peer_id)
         self._sequences = Sequences(connection, setup.scope)
         self.audit.resume(connection, setup, self._declared)
         return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
@@ -355,12 +357,13 @@ class Replicator:
         self._given_up = promotion.give_up(self.connection(), patience_s)
         if self._sequences is not None and not self._sequences.all_visible:
             self._sequences.now(self.connection()).tell(self.connection())
-        return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic())}
+        bulk = self.outgoing.bulk_keeps_up()  # else this failover is forced, or is one for health
+        return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic(), bulk)}
 
     def confirm(self, patience_s: float) -> dict[str, Any]:
         """Wait until the peer has all writes so far, and return how long that took."""
         began = time.monotonic()
-        ok = self._confirmed(patience_s)
+        ok = self._confirmed(patience_s, subscriptions.has_bulk(self.setup.scope))
         took_s = time.monotonic() - began
         return {
             "confirmed": ok,
@@ -368,10 +371,13 @@ class Replicator:
             "writable": fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"),
         }
 
-    def _confirmed(self, patience_s: float) -> bool:
-        return promotion.confirmed(
-            self.connection(), subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id), patience_s
-        )
+    def _confirmed(self, patience_s: float, bulk: bool) -> bool:
+        connection, peer_id = self.connection(), self.setup.peer_id
+        deadline = time.monotonic() + patience_s
+        position = stream_monitor.insert_position(connection) if bulk else 0
+        if not promotion.confirmed(connection, subscriptions.slot_of(SUBSCRIPTION, peer_id), patience_s):
+            return False
+        return not bulk or stream_monitor.wait_for_bulk(connection, peer_id, position, deadline)
 
     def demote(self) -> dict[str, Any]:
         """Fence writes to shared data."""
@@ -439,7 +445,7 @@ class Replicator:
 
     def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
         """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
-        enabled = {stream.name for stream in streams if stream.enabled}
+        enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
         unfinished = fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
         return enabled == set(subscriptions.subscriptions(self.setup.scope)) and not unfinished
 
@@ -509,6 +515,7 @@ class Replicator:
             "streams": [stream.__dict__ for stream in streams],
             "follows": self._follows(connection, streams) and not self._stalled,
             "following": following,
+            "outgoing": self.outgoing.poll(connection, self.setup, writable=row[0]).as_dict(),
             "quarantined": quarantine_store.waiting(connection),
             "kept_last": quarantine_store.newest(connection),
             "verify": self.verifying.state(),
@@ -626,6 +633,7 @@ class ReplicationWorker:
             time.sleep(WATCH_INTERVAL_S)
             try:
                 found = self._replicator.watch.look()
+                found["lag_bytes"] = max(found["lag_bytes"], self._replicator.outgoing.lag_bytes)
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)
                 found = {

@@ -472,6 +472,8 @@ def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone:
     name, when = label.name_of(vars(kept)), f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
     if kept.operation == "truncate":
         return f"{name}: all rows deleted {when}"
+    if kept.note == FOUND_BY_COMPARISON and kept.operation == "delete":
+        return f"{name} is missing on {node}"
     if kept.note == FOUND_BY_COMPARISON:
         return f"{name} exists only on {node}" if kept.operation == "insert" else f"{name} is different on {node}"
     verb = {"insert": "created", "update": "changed", "delete": "deleted"}[kept.operation]

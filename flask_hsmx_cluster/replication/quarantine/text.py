@@ -77,6 +77,8 @@ def change(row: dict[str, Any]) -> str:
     if row["note"] == FOUND_BY_COMPARISON:
         if row["operation"] == "insert":
             return _("%(name)s existed on one gateway only", name=name)
+        if row["operation"] == "delete":
+            return _("%(name)s was missing on one gateway", name=name)
         return _("%(name)s differed between the gateways", name=name)
     return {
         "insert": _("%(name)s created", name=name),
