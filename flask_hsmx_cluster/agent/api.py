@@ -20,7 +20,7 @@ from ..settings import rules as settings_rules
 from ..settings.model import from_dict, to_dict
 from ..settings.revisions import Heads
 from ..settings.sync import filled
-from ..verbs import FAILOVER_TIMEOUT_S
+from ..verbs import FAILOVER_TIMEOUT_S, forced
 from .cluster import new_key
 from .status import AgentStatus
 
@@ -203,16 +203,20 @@ class AgentAPI(AgentStatus, DataVerbs):
 
         :param announce: the other gateway does not know the operator's name yet.
         """
-        self._require_ready(force)
+        self._prepare_failover(force)
         if announce:
             self._rpc.announce("failover")
-        self._warm_up()
-        return self._request("failover")
+        return self._request("failover", **forced(force))
 
-    def _require_ready(self, force: bool) -> None:
+    def _prepare_failover(self, force: bool) -> None:
+        """Require the proofs, and let files and rows arrive while this gateway still serves."""
         self._demand_same_settings()
         self._renewal.demand_safe()
         self._readiness.require_ready(force)
+        if not force:
+            if self._files:
+                self._files.await_delivery()
+            self._warm_up()
 
     def _hand_over(self) -> dict[str, Any]:
         """Fail over as a step of leaving or of a rehearsal, which have their own checks."""
@@ -255,12 +259,10 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     def maintenance(self, on: bool, duration_s: int = 3600, force: bool = False) -> dict[str, Any]:
         self._cluster.require_heads()
-        if on:
-            if self._cluster.role() == "active":
-                self._require_ready(force)
-                self._rpc.announce("failover")
-            self._warm_up()
-        result = self._request("maintenance", on=on, duration_s=duration_s)
+        if on and self._cluster.role() == "active":
+            self._prepare_failover(force)
+            self._rpc.announce("failover")
+        result = self._request("maintenance", on=on, duration_s=duration_s, **forced(force))
         self._store.set_maintenance_until(Moment.after(duration_s) if on else None)
         return result
 

@@ -51,6 +51,7 @@ class Handover:
     started: float
     next_at: float
     granted: bool = False
+    forced: bool = False
 
 
 class Active:
@@ -156,9 +157,9 @@ class Active:
     def stop_renewing(self) -> None:
         self.next_renew, self.announce_at = NEVER, []
 
-    def begin_handover(self, motive: HandoverReason) -> None:
+    def begin_handover(self, motive: HandoverReason, forced: bool = False) -> None:
         core = self.core
-        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_S)
+        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_S, forced=forced)
         core.do(Send(MessageType.OFFER, motive=motive))
 
     def handover_step(self, handover: Handover) -> None:
@@ -180,11 +181,11 @@ class Active:
             core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
     def grant_or_abort(self, ok: bool, text: str) -> None:
-        """Grant the role if the peer has all writes (``ok``), or if this gateway is stopping or unhealthy."""
+        """Grant the role if the peer has all writes (``ok``), or if this gateway is forced, stopping or unhealthy."""
         handover = self.handover
         if handover is None or handover.granted:
             return
-        if ok or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
+        if ok or handover.forced or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
             self._grant(handover)
         else:
             self.end_handover(
@@ -386,7 +387,7 @@ class Active:
                 )
             )
         else:
-            self.begin_handover(event.motive)
+            self.begin_handover(event.motive, event.forced)
 
     def renewed(self, event: Renewed) -> None:
         core = self.core

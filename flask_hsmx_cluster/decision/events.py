@@ -94,9 +94,13 @@ class Refused:
 
 @dataclass(slots=True)
 class FailoverRequested:
-    """The active is asked to hand over."""
+    """The active is asked to hand over.
+
+    :param forced: also if the peer lacks the last writes.
+    """
 
     motive: HandoverReason
+    forced: bool = False
 
 
 @dataclass(slots=True)

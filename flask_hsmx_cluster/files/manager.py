@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import select
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
@@ -53,6 +54,9 @@ FACTS_INTERVAL_S, FACTS_SOON_S = 60.0, 3.0
 RECONFIGURE_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
 MAX_WAIT_S = 20.0
+#: A requested failover waits this long for a changed directory, s. A busy one is never identical for long.
+DELIVERY_TIMEOUT_S = 2.0
+DELIVERY_POLL_INTERVAL_S = 0.02
 #: Limit on unreported changes. A full pass covers those that are dropped.
 MAX_NEWS = 50
 
@@ -417,6 +421,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {name: Evidence(name) for name in self._names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
+
+    def await_delivery(self) -> None:
+        """On the active gateway, before a requested failover: wait a moment until the peer has the latest changes."""
+        deadline = boot_time_s() + DELIVERY_TIMEOUT_S
+        while boot_time_s() < deadline and not all(map(self._seen.is_alike, self._names())):
+            time.sleep(DELIVERY_POLL_INTERVAL_S)
 
     def sync_now(self) -> dict[str, Any]:
         """Start a full pass.

@@ -29,8 +29,8 @@ class HeartbeatService(Protocol):
         """
 
     def request(self, action: str, **arguments: Any) -> dict[str, Any]:
-        """Carry out ``failover``, ``take_over`` (``by``), ``maintenance`` (``on``, ``duration_s``) or ``restart``
-        (``within_s``; nothing else may be asked afterwards) and return its verb's result.
+        """Carry out ``failover`` (``force``), ``take_over`` (``by``), ``maintenance`` (``on``, ``duration_s``,
+        ``force``) or ``restart`` (``within_s``; nothing else may be asked afterwards) and return its verb's result.
 
         :raises RequestRefused: not possible now; the message says why.
         """

@@ -195,15 +195,16 @@ class HeartbeatLoop:
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
     def request(self, action: str, **arguments: Any) -> dict[str, Any]:
+        force = bool(arguments.get("force"))
         if action == "failover":
-            return self._hand_over(HandoverReason.REQUEST)
+            return self._hand_over(HandoverReason.REQUEST, force)
         if action == "restart":
             return self._leave_for_restart(float(arguments["within_s"]))
         if action == "take_over":
             self._ask_core(events.TakeOverRequested(str(arguments["by"])))
             return {}
         if action == "maintenance":
-            return self._maintain(bool(arguments["on"]), int(arguments.get("duration_s", 3600)))
+            return self._maintain(bool(arguments["on"]), int(arguments.get("duration_s", 3600)), force)
         raise RequestRefused(Sentence("There is no action %(action)s.", action=repr(action)))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
@@ -513,8 +514,8 @@ class HeartbeatLoop:
             self._ask_core(events.RestartRequested(within_s))
         return {"within_s": within_s}
 
-    def _hand_over(self, motive: HandoverReason) -> dict[str, Any]:
-        result = self._ask_core(events.FailoverRequested(motive))
+    def _hand_over(self, motive: HandoverReason, force: bool = False) -> dict[str, Any]:
+        result = self._ask_core(events.FailoverRequested(motive, force))
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
 
     def _ask_core(self, event: events.Event) -> events.HandoverEnded:
@@ -554,7 +555,7 @@ class HeartbeatLoop:
     def _peer_name(self) -> str:
         return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
 
-    def _maintain(self, on: bool, duration_s: int) -> dict[str, Any]:
+    def _maintain(self, on: bool, duration_s: int, force: bool) -> dict[str, Any]:
         def look() -> tuple[bool, bool]:
             if self._runtime is None:
                 raise RequestRefused(
@@ -569,7 +570,7 @@ class HeartbeatLoop:
                 Sentence("The other gateway is in maintenance."), Sentence("End its maintenance first.")
             )
         if on and active:
-            self._hand_over(HandoverReason.MAINTENANCE)
+            self._hand_over(HandoverReason.MAINTENANCE, force)
 
         def switch() -> None:
             self._maintenance_until = boot_time_s() + duration_s if on else None

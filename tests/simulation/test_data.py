@@ -96,6 +96,14 @@ def test_an_unconfirmed_write_keeps_an_operators_hand_over_from_happening(world:
     assert not world.machines["a"].handovers[-1].ok and world.none_longest == 0
 
 
+def test_a_forced_hand_over_happens_without_the_last_writes(world: World) -> None:
+    world.machines["a"].database.confirms = False
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST, forced=True))
+    world.run(0.5)
+    assert active(world) == ["b"]
+    assert writable(world) == ["b"]
+
+
 def test_a_stopping_gateway_hands_over_whatever_its_database_says(world: World) -> None:
     world.machines["a"].database.silent = True
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.STOP))
