@@ -214,8 +214,8 @@ class AgentAPI(AgentStatus, DataVerbs):
         self._renewal.demand_safe()
         self._readiness.require_ready(force)
         if not force:
-            if self._files:
-                self._files.await_delivery()
+            if self._files and not self._files.await_delivery():
+                self._readiness.require_ready(force)
             self._warm_up()
 
     def _hand_over(self) -> dict[str, Any]:

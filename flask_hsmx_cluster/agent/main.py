@@ -28,6 +28,7 @@ from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
 from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
+from ..networks import manager as networks
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
@@ -49,7 +50,7 @@ from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesPr
 log = logging.getLogger("flask_hsmx_cluster.agent")
 DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
 #: These jobs must run while the others hang on a link or a database.
-URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB)
+URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB, networks.JOB)
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.

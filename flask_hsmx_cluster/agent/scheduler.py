@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 #: Threads for jobs: the heartbeat has one for itself.
 THREADS = 4
 #: Threads for urgent jobs: all others may be waiting for a stalled database.
-THREADS_APART = 5
+THREADS_APART = 6
 #: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
 PERIOD_UNKNOWN_S = 5.0
 #: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.

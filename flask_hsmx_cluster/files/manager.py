@@ -31,7 +31,7 @@ from ..sentence import Sentence
 from . import peer_replies
 from .config import Files, Way, way
 from .preflight import LOGIN_REMEDY, host_key, login_problem
-from .proof import Comparison, Evidence
+from .proof import MAX_LAG_S, Comparison, Evidence
 from .status import Seen, tree_state
 from .tree_alarms import tree_alarms
 
@@ -54,8 +54,8 @@ FACTS_INTERVAL_S, FACTS_SOON_S = 60.0, 3.0
 RECONFIGURE_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
 MAX_WAIT_S = 20.0
-#: A requested failover waits this long for a changed directory, s. A busy one is never identical for long.
-DELIVERY_TIMEOUT_S = 2.0
+#: A requested failover waits this long for a changed directory, s. After that, its proof tells busy from stuck.
+DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
 #: Limit on unreported changes. A full pass covers those that are dropped.
 MAX_NEWS = 50
@@ -422,11 +422,14 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
-    def await_delivery(self) -> None:
-        """On the active gateway, before a requested failover: wait a moment until the peer has the latest changes."""
+    def await_delivery(self) -> bool:
+        """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
         deadline = boot_time_s() + DELIVERY_TIMEOUT_S
-        while boot_time_s() < deadline and not all(map(self._seen.is_alike, self._names())):
+        while not all(map(self._seen.is_alike, self._names())):
+            if boot_time_s() >= deadline:
+                return False
             time.sleep(DELIVERY_POLL_INTERVAL_S)
+        return True
 
     def sync_now(self) -> dict[str, Any]:
         """Start a full pass.

@@ -26,7 +26,7 @@ SAFE = re.compile(
     r"|database (aside|discard|quarantine|reapply|restore|status))( |$)"
 )
 #: The fake agent has no revisions, so these are only parsed, too.
-NOT_FAKED = re.compile(r"settings .*(confirm|dry-run|restore|revert|revisions)")
+NOT_FAKED = re.compile(r"verify|settings .*(confirm|dry-run|restore|revert|revisions)")
 #: Values for the manual's placeholders, and for the variables of the installation.
 VALUES = {
     "$VIRTUAL_IP": "10.0.0.100/24",

@@ -158,6 +158,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("rehearsal/stop", {}),
         ("rehearsal/dismiss", {}),
         ("data/verify", {}),
+        ("data/repair", {}),
         ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
         ("data/quarantine/sweep-stop", {}),
         ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -142,5 +143,8 @@ def test_what_scapy_cannot_build_is_told_and_the_next_is_built() -> None:
 def builders(wanted: list[FrameRequest]) -> list[int]:
     """Return the processes that build this process's frames, after they were asked."""
     build_frames(wanted)
-    children = [int(pid) for each in Path("/proc/self/task").glob("*/children") for pid in each.read_text().split()]
+    children = []
+    for listing in Path("/proc/self/task").glob("*/children"):
+        with suppress(OSError):  # another test's thread has ended
+            children += map(int, listing.read_text().split())
     return [pid for pid in children if b"linux.frames" in Path("/proc", str(pid), "cmdline").read_bytes()]

@@ -146,6 +146,7 @@ class Gateway:
             config=SimpleNamespace(
                 state_dir=str(directory),
                 scope=SCOPE.to_json(),
+                database_url="",
                 node_name="gw-b",
                 synchronous=True,
                 firmware_version=self.firmware["own"],

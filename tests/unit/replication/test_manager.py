@@ -79,7 +79,7 @@ def side_of(directory: Path, link: Replicator) -> ReplicationManager:
         store=SimpleNamespace(record=lambda *words: None, heads=lambda: None),
         heads=lambda: heads,
         require_heads=lambda: heads,
-        config=SimpleNamespace(state_dir=str(directory), scope="", node_name="gw-a", synchronous=True),
+        config=SimpleNamespace(state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True),
     )
     rpc: Any = SimpleNamespace(handle=lambda *words: None)
     replicator: Any = link
