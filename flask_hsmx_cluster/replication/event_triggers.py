@@ -117,6 +117,9 @@ BEGIN
     FROM {_PUBLISHED} WHERE r.prrelid = root RETURNING * INTO was;
     IF num_nonnulls(was.local_columns, was.row_filter) > 0 THEN
         EXECUTE format('LOCK %s IN ACCESS EXCLUSIVE MODE', root);  -- a weaker lock first would invite a deadlock
+        -- take_again() records the new catalog row, unless somebody had changed this one.
+        UPDATE hsmx_cluster.publication_row SET version = '0' FROM {_PUBLISHED}
+        WHERE publication = p.pubname AND member = root AND r.prrelid = root AND version = r.xmin;
         EXECUTE format('ALTER PUBLICATION %I DROP TABLE ONLY %s', was.publication, root);
         PERFORM hsmx_cluster.put_guard(root, part, NULL) FROM hsmx_cluster.tree(root) AS part;
     END IF;
@@ -137,6 +140,8 @@ BEGIN
             AND (attrelid, attname) NOT IN (TABLE hsmx_cluster.local_column);
         EXECUTE format('ALTER PUBLICATION %I ADD TABLE ONLY %s %s %s', was.publication, root,
             '(' || columns || ')', 'WHERE (' || was.row_filter || ')');
+        UPDATE hsmx_cluster.publication_row SET version = r.xmin FROM {_PUBLISHED}
+        WHERE publication = p.pubname AND member = root AND r.prrelid = root AND version = '0';
         PERFORM hsmx_cluster.put_guard(root, part, columns) FROM hsmx_cluster.tree(root) AS part;
         IF has_any_column_privilege(to_regrole('hsmx_cluster_peer'), root, 'SELECT') THEN
             EXECUTE format('GRANT SELECT %s ON %s TO hsmx_cluster_peer', '(' || columns || ')', root);

@@ -34,7 +34,7 @@ SELECT pubname AS publication, member, version FROM pg_publication p, LATERAL (
     UNION ALL SELECT pnnspid, n.xmin FROM pg_publication_namespace n WHERE pnpubid = p.oid) AS part (member, version)
 WHERE pubname = ANY('{{{",".join(PUBLICATIONS)}}}')
 """
-# Two differences are harmless: a table was dropped, or a migration published it again together with its write fence.
+# A dropped table is harmless. The event triggers update the record of a table that a migration publishes again.
 _ALTERED: Final = f"""
 SELECT publication FROM hsmx_cluster.publication_row AS recorded
 FULL JOIN ({_CATALOG_ROWS}) AS present USING (publication, member)
@@ -43,8 +43,7 @@ WHERE CASE
     WHEN recorded.version IS NULL THEN EXISTS (SELECT FROM hsmx_cluster.publication_row)
     WHEN member = 0 THEN true
     WHEN present.version IS NULL THEN (SELECT true FROM pg_class WHERE oid = member)
-    ELSE (SELECT t.xmin = present.version FROM pg_trigger t WHERE tgrelid = member AND tgname = 'hsmx_cluster_guard')
-        IS NOT TRUE END
+    ELSE true END
 UNION SELECT publication FROM hsmx_cluster.publication_gap
 """
 #: Shared tables and the cluster's own that another publication has with a row filter or a column list.

@@ -229,8 +229,16 @@ def test_the_digest_of_the_tables_follows_their_definition_and_not_their_rows(bo
 def test_migrations_are_no_change_of_the_publications(both: Hosted) -> None:
     both.migrate("ALTER TABLE port ADD note text; ALTER TABLE port ALTER rules TYPE varchar; DROP TABLE tag")
     both.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
+    both.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
     both.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
     assert publication_checks.altered(both.a.connection) == []
+
+
+def test_a_migration_hides_no_change_of_a_publication(both: Hosted) -> None:
+    both.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
+    both.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
+    both.migrate("ALTER TABLE route ADD note text")
+    assert publication_checks.altered(both.a.connection) == ["hsmx_cluster_rows"]
 
 
 @pytest.mark.parametrize(
