@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
 SET_UP_INTERVAL_S = 2.0
+#: A failed set-up is repeated after this multiple of its duration. Writers queue behind one that waits for a lock.
+RETRY_FACTOR = 5
 #: A database that is prepared later is noticed after this time at the latest, s.
 NOTICE_INTERVAL_S = 5.0
 TEND_INTERVAL_S = 1.0
@@ -133,6 +135,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._when_shared: Callable[[], None] = lambda: None
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
+        self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
+        self._retry_at = 0.0
         self._creating = False
         self._parted = ""  # the verb sent to the replicator since this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
@@ -215,9 +219,24 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._parted = ""
             self._configure(wanted, 60.0, keep_lease=keep)
             self._worker.ask("check", passive=self._cluster.role() == "passive")
+        elif self._failure is not None:
+            if boot_time_s() < self._retry_at:
+                raise self._failure
+            self._configure(wanted, 60.0, keep_lease=True)
         self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
         self._restore_publications()
         return Sentence("OK")
+
+    def _configure(self, setup: dict[str, Any], timeout_s: float, **options: Any) -> None:
+        began = boot_time_s()
+        try:
+            super()._configure(setup, timeout_s, **options)
+        except ClusterError as error:
+            now = boot_time_s()
+            self._failure = error
+            self._retry_at = now + min(RETRY_FACTOR * (now - began), CHECK_INTERVAL_S)
+            raise
+        self._failure = None
 
     def _renew(self, checked: Mapping[str, Any]) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
