@@ -325,7 +325,12 @@ class KeepData:
 
 @dataclass(slots=True)
 class YieldData:
-    """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`."""
+    """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`.
+
+    :param bulk: wait for the bulk tables too.
+    """
+
+    bulk: bool
 
 
 @dataclass(slots=True)

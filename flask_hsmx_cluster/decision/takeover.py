@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from ..sentence import Sentence
 from . import events
-from .model import MAX_TERM, NEVER, Term
+from .model import MAX_TERM, NEVER, HandoverReason, Term
 
 if TYPE_CHECKING:
     from .core import Core
@@ -91,9 +91,15 @@ class Takeover:
         if self.core.data.writable:
             self.core.data.writable = False
             self._enter(State.YIELDING_DATABASE, MAX_YIELD_S)
-            self.core.do(events.YieldData())
+            self.core.do(events.YieldData(bulk=self._is_planned()))
         else:
             self._finish_handover(True, "")
+
+    def _is_planned(self) -> bool:
+        """Return whether the handover is abandoned if the peer lacks a write."""
+        handover = self.core.active.handover
+        urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
+        return handover is not None and not handover.forced and handover.motive not in urgent
 
     def _finish_handover(self, confirmed: bool, problem: str) -> None:
         self._enter(State.IDLE)

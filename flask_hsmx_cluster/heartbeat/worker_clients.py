@@ -77,10 +77,11 @@ class DatabaseClient:
         """Extend the write lease over a restart of this agent; a missing one is not granted."""
         return self._send("keep", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
 
-    def give_up(self) -> bool:
-        """Ask to refuse writes and to wait until the peer has the last one."""
+    def give_up(self, bulk: bool) -> bool:
+        """Ask to refuse writes and to wait until the peer has the last one; with ``bulk``, of the bulk tables too."""
         self._granted = Term(0, "")
-        return self._send("yield", patience_s=TIMEOUT_S, within_s=MAX_YIELD_S)
+        options = {"bulk": True} if bulk else {}  # after a downgrade, the replicator refuses that argument
+        return self._send("yield", patience_s=TIMEOUT_S, within_s=MAX_YIELD_S, **options)
 
     def demote(self) -> bool:
         """Ask to make the database read-only."""

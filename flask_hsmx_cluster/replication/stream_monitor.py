@@ -86,10 +86,6 @@ class StreamMonitor:
         """The lag of the stream that was furthest behind at the last poll."""
         return max((delivery.lag_bytes for delivery in self._deliveries), default=0)
 
-    def bulk_keeps_up(self) -> bool:
-        """Return whether there is a bulk stream, and it kept up at the last poll."""
-        return any(delivery.subscription == SUBSCRIPTION_BULK and delivery.keeps_up for delivery in self._deliveries)
-
 
 def insert_position(connection: Connection) -> int:
     """Return the WAL position after everything that was written so far."""

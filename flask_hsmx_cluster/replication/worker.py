@@ -346,24 +346,24 @@ class Replicator:
         """Extend an existing write lease to cover a restart of the agent and this process."""
         return {"kept": write_fence.renew(self.connection(), term, until_s)}
 
-    def yield_data(self, patience_s: float, within_s: float) -> dict[str, Any]:
+    def yield_data(self, patience_s: float, within_s: float, bulk: bool = False) -> dict[str, Any]:
         """Refuse writes, and wait until the peer has the last one.
 
         :param patience_s: for transactions that are under way; then their sessions end.
         :param within_s: for all together.
+        :param bulk: wait for the bulk stream too.
         """
         until = time.monotonic() + within_s
         self.commits.suspend()
         self._given_up = promotion.give_up(self.connection(), patience_s)
         if self._sequences is not None and not self._sequences.all_visible:
             self._sequences.now(self.connection()).tell(self.connection())
-        bulk = self.outgoing.bulk_keeps_up()  # else this failover is forced, or is one for health
         return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic(), bulk)}
 
     def confirm(self, patience_s: float) -> dict[str, Any]:
         """Wait until the peer has all writes so far, and return how long that took."""
         began = time.monotonic()
-        ok = self._confirmed(patience_s, subscriptions.has_bulk(self.setup.scope))
+        ok = self._confirmed(patience_s, bulk=True)
         took_s = time.monotonic() - began
         return {
             "confirmed": ok,
@@ -374,6 +374,7 @@ class Replicator:
     def _confirmed(self, patience_s: float, bulk: bool) -> bool:
         connection, peer_id = self.connection(), self.setup.peer_id
         deadline = time.monotonic() + patience_s
+        bulk = bulk and subscriptions.has_bulk(self.setup.scope)
         position = stream_monitor.insert_position(connection) if bulk else 0
         if not promotion.confirmed(connection, subscriptions.slot_of(SUBSCRIPTION, peer_id), patience_s):
             return False

@@ -13,6 +13,7 @@ from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.stream_monitor import StreamMonitor
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import OWNER, Pair
 from .gateways import Gateway, wait_for
@@ -98,6 +99,19 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(bot
     assert stream_monitor.wait_for_bulk(both.a.connection, both.b.id, position, time.monotonic() + 30)
     assert both.b.execute("SELECT id FROM log") == [(1,)]
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
+
+
+def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(both: Hosted) -> None:
+    peer = PeerDatabase(both.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    replicator = Replicator()
+    replicator._setup = ReplicatorConfig(both.a.server.dsn, both.a.id, peer, both.scope)
+    with both.b.server.connect(user=OWNER, autocommit=False) as forgotten:
+        forgotten.execute("CREATE INDEX ON log (id)")
+        both.app(both.a, "INSERT INTO log VALUES (1)")
+        assert replicator.yield_data(5, 30)["confirmed"]
+        assert not replicator.yield_data(5, 0.2, bulk=True)["confirmed"]
+    assert replicator.yield_data(5, 30, bulk=True)["confirmed"]
+    replicator.close()
 
 
 # -- long values -----------------------------------------------------------------------------------------------------

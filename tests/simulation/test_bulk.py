@@ -1,0 +1,42 @@
+"""Which handovers wait for the bulk tables."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.decision import events
+from flask_hsmx_cluster.decision.model import HandoverReason
+
+from .test_data import follow
+from .world import World
+
+
+@pytest.mark.parametrize(
+    ("motive", "forced", "waits"),
+    [
+        (HandoverReason.REQUEST, False, True),
+        (HandoverReason.MAINTENANCE, False, True),
+        (HandoverReason.REQUEST, True, False),
+        (HandoverReason.STOP, False, False),
+    ],
+)
+def test_only_a_planned_handover_waits_for_the_bulk_tables(
+    motive: HandoverReason, forced: bool, waits: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(seed=3, data=True)
+    world.form()
+    follow(world, 1)
+    database = world.machines["a"].database
+    send = database.send
+    sent: dict[str, dict[str, Any]] = {}
+
+    def record(verb: str, **arguments: Any) -> bool:
+        sent[verb] = arguments
+        return send(verb, **arguments)
+
+    monkeypatch.setattr(database, "send", record)
+    world._tell(world.machines["a"], events.FailoverRequested(motive, forced=forced))
+    world.run(0.2)
+    assert ("bulk" in sent["yield"]) == waits
