@@ -20,12 +20,18 @@ from .names import PUBLICATIONS, SCHEMA
 
 log = logging.getLogger(__name__)
 # These are not a versioned schema step, so that a downgrade stays possible.
-TABLES: Final = """
+_TABLES: Final = b"""
 -- The catalog rows of the cluster's publications as they were created. The member 0 is the publication itself.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
     publication name, member oid, version xid NOT NULL, PRIMARY KEY (publication, member));
 -- Publications that were put back after a change, until the slot that missed rows is dropped.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_gap (publication name PRIMARY KEY);
+"""
+# Every version writes guard() at its start. Only those that keep the record write detoast(), in the same transaction.
+_FORGET_AFTER_DOWNGRADE: Final = b"""
+DELETE FROM hsmx_cluster.publication_row WHERE (
+    SELECT count(DISTINCT xmin::text) > 1 FROM pg_proc
+    WHERE pronamespace = 'hsmx_cluster'::regnamespace AND proname IN ('guard', 'detoast'))
 """
 _CATALOG_ROWS: Final = f"""
 SELECT pubname AS publication, member, version FROM pg_publication p, LATERAL (
@@ -63,6 +69,12 @@ SELECT coalesce(sum(hashtext(concat(c.oid, relname, relreplident,
     ARRAY(SELECT concat(tgname, tgenabled) FROM pg_trigger WHERE tgrelid = c.oid ORDER BY tgname)))), 0)
 FROM hsmx_cluster.publication_row JOIN pg_class c ON c.oid = member
 """
+
+
+def install(connection: Connection) -> None:
+    """Create the record, or empty it if an older version has run since. Call this before replacing the functions."""
+    connection.execute(_TABLES)
+    connection.execute(_FORGET_AFTER_DOWNGRADE)
 
 
 def altered(connection: Connection) -> list[str]:

@@ -413,9 +413,9 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
             )
         for step in STEPS[present:]:
             connection.execute(step.encode())
+        publication_checks.install(connection)
         connection.execute(_FUNCTIONS)
         connection.execute(long_values.FUNCTION)
-        connection.execute(publication_checks.TABLES)
         event_triggers.install(connection)
         replica_identity.identify_cluster_tables(connection)
         let_owners_read(connection)

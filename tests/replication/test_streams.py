@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import long_values, publication_checks, stream_monitor, subscriptions
+from flask_hsmx_cluster.replication import long_values, publication_checks, schema, stream_monitor, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.promotion import Fork
@@ -246,6 +246,21 @@ def test_migrations_are_no_change_of_the_publications(both: Hosted) -> None:
     both.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
     both.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
     assert publication_checks.altered(both.a.connection) == []
+
+
+@pytest.mark.parametrize("downgraded", [True, False])
+def test_recreated_publications_cost_the_slots_unless_an_older_version_has_run(
+    both: Hosted, downgraded: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connection = both.a.connection
+    if downgraded:
+        connection.execute(schema._FUNCTIONS)
+    with monkeypatch.context() as older:
+        older.setattr(publication_checks, "record", lambda _connection: None)
+        subscriptions.publish(connection, both.scope)
+    schema.install(connection, both.a.id, both.b.id)
+    subscriptions.publish(connection, both.scope)
+    assert subscriptions.lost(connection, subscriptions.slot_of(SUBSCRIPTION, both.b.id)) != downgraded
 
 
 def test_a_migration_hides_no_change_of_a_publication(both: Hosted) -> None:
