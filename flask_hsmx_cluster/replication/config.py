@@ -50,6 +50,7 @@ class ReplicatorConfig:
     :param synchronous: commits are to wait for the peer while it keeps up.
     :param listen: this gateway's own addresses on the links, at which the peer looks for its server.
     :param host_url: the URL with which the host opens its database; "" if it is not known.
+    :param commit_events: the agent understands the event ``commit``. One of version 0.1 or 0.2 does not.
     """
 
     dsn: str = field(repr=False)
@@ -60,6 +61,7 @@ class ReplicatorConfig:
     synchronous: bool = True
     listen: tuple[str, ...] = ()
     host_url: str = field(default="", repr=False)
+    commit_events: bool = False
 
     @property
     def peer_id(self) -> str:
@@ -77,6 +79,7 @@ def config_from(arguments: Json) -> ReplicatorConfig:
         synchronous=arguments["synchronous"],
         listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send it
         host_url=arguments.get("host_url", ""),
+        commit_events=arguments.get("commit_events", False),
     )
 
 

@@ -282,6 +282,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "synchronous": self._cluster.config.synchronous,
             "listen": listen,
             "host_url": self._cluster.config.database_url or "",
+            "commit_events": True,
         }
 
     def _peer(self) -> dict[str, Any] | None:

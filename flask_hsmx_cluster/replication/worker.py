@@ -593,10 +593,14 @@ class ReplicationWorker:
 
     def _control_commits(self) -> None:
         try:
-            self._replicator.commits.run(lambda waited: self._prompt.write({"event": "commit", "waited": waited}))
+            self._replicator.commits.run(self._report_commit)
         except Exception:
             log.exception("The commit mode is no longer checked")
             os._exit(1)  # the agent starts another replicator
+
+    def _report_commit(self, waited: bool) -> None:
+        if self._replicator.setup.commit_events:
+            self._prompt.write({"event": "commit", "waited": waited})
 
     def _serve(self, line: AgentSocket) -> None:
         while (message := line.read()) is not None:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.config import config_from
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
+from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
 from .test_manager import Replicator, side_of
 
@@ -36,3 +40,16 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     for _ in range(2):
         manager.set_up()
     assert replicator.asked == ["configure"] * 2
+
+
+@pytest.mark.parametrize("older_agent", [False, True])
+def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
+    setup = dict(manager_of(tmp_path, Replicator())._in_force or {})
+    if older_agent:
+        del setup["commit_events"]
+    written: list[dict[str, Any]] = []
+    agent: Any = SimpleNamespace(write=written.append)
+    worker = ReplicationWorker(agent, agent)
+    worker._replicator._setup = config_from(setup)
+    worker._report_commit(True)
+    assert written == ([] if older_agent else [{"event": "commit", "waited": True}])
