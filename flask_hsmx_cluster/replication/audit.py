@@ -151,7 +151,7 @@ class ServerAudit:
         elif peer := setup.peer:
             yield from _repair(connection, lambda: self._restore_access(connection, peer))
         yield from drift.certificate_missing(connection)
-        yield from drift.writes_hindered(connection)
+        yield from drift.writes_hindered(connection, self._host_login.role)
         yield from self._host_login.findings()
         yield from requirements.durability(connection)
 

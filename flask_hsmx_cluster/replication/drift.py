@@ -48,11 +48,12 @@ effective AS (
     SELECT DISTINCT ON (r.oid, name) r.oid, rolname, rolsuper, name, setting, pattern
     FROM given JOIN harmful USING (name) JOIN pg_roles r ON role IN (0, r.oid)
     WHERE rolcanlogin AND NOT starts_with(rolname, 'hsmx_cluster_') ORDER BY r.oid, name, rank DESC, seqno DESC)
-SELECT rolname, name, setting FROM effective e WHERE setting ~* pattern AND EXISTS (
-    SELECT FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid
-    WHERE pubname = ANY(%s) AND relnamespace <> 'hsmx_cluster'::regnamespace
-        AND (relowner = e.oid OR NOT rolsuper AND has_table_privilege(e.oid, c.oid, 'INSERT, UPDATE, DELETE')))
-ORDER BY 1, 2"""
+SELECT rolname, name, setting, bool_or(relowner = e.oid OR rolname = %(host)s)
+FROM effective e, pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid
+WHERE setting ~* pattern AND pubname = ANY(%(publications)s) AND relnamespace <> 'hsmx_cluster'::regnamespace
+    AND (relowner = e.oid OR rolname = %(host)s
+         OR NOT rolsuper AND has_table_privilege(e.oid, c.oid, 'INSERT, UPDATE, DELETE'))
+GROUP BY 1, 2, 3 ORDER BY 1, 2"""
 _CLOSED: Final = "SELECT NOT datallowconn OR datconnlimit = 0 FROM pg_database WHERE datname = current_database()"
 
 
@@ -101,9 +102,15 @@ def alter_system_refused(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def writes_hindered(connection: Connection) -> Iterator[Finding]:
-    """Yield the host's settings with which its sessions could not write, or would pass the write fence."""
-    for role, name, value in connection.execute(_HINDERING_DEFAULTS, (list(PUBLICATIONS),), prepare=True).fetchall():
+def writes_hindered(connection: Connection, host_role: str) -> Iterator[Finding]:
+    """Yield the host's settings with which its sessions could not write, or would pass the write fence.
+
+    Only the host's own roles block a failover: ``host_role`` and the owners of shared tables.
+    """
+    parameters = {"host": host_role, "publications": list(PUBLICATIONS)}
+    for role, name, value, is_host in connection.execute(_HINDERING_DEFAULTS, parameters, prepare=True).fetchall():
+        if name == "default_transaction_read_only" and not is_host:
+            continue  # a role for reports is read-only on purpose
         yield Finding(
             "database_session_default",
             Sentence(
@@ -116,6 +123,7 @@ def writes_hindered(connection: Connection) -> Iterator[Finding]:
                 "Reset it where it was set: ALTER ROLE, ALTER DATABASE, ALTER SYSTEM or postgresql.conf. "
                 "The cluster itself protects shared data on the passive gateway."
             ),
+            blocking=is_host,
         )
     if fetch_one(connection, _CLOSED):
         yield Finding(

@@ -29,12 +29,20 @@ class HostLogin:
         self.inconclusive = False
         self._has_worked = False
 
+    @property
+    def role(self) -> str:
+        """The role in the URL; "" if it names none or cannot be read."""
+        try:
+            return str(conninfo_to_dict(self._dsn).get("user", ""))
+        except psycopg.Error:
+            return ""
+
     def findings(self) -> Iterator[Finding]:
         """Yield a finding if the server refuses the host."""
         if self.inconclusive:
             return
         try:
-            if "user" in conninfo_to_dict(self._dsn):  # else the role is named after the host's system user
+            if self.role:  # else the role is named after the host's system user
                 psycopg.connect(
                     self._dsn, connect_timeout=CONNECT_TIMEOUT_S, application_name="hsmx_cluster audit"
                 ).close()

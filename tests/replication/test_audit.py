@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import audit
+from flask_hsmx_cluster.replication import audit, drift
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
@@ -154,6 +154,23 @@ def test_a_setting_of_the_host_is_named_if_it_harms(
     gateway.change(f"SET default_transaction_read_only = off; ALTER {target} RESET {name}")
     assert list(findings) == ([key] if key else [])
     assert (name in problem) == bool(key)
+
+
+@pytest.mark.parametrize(
+    ("setting", "host_role", "blocking"),
+    [
+        ("default_transaction_read_only = on", "firmware", []),
+        ("default_transaction_read_only = on", "reports", [True]),
+        ("session_replication_role = replica", "firmware", [False]),
+    ],
+)
+def test_a_setting_of_a_role_with_inherited_rights_blocks_only_if_the_host_uses_it(
+    gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
+) -> None:
+    gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
+    findings = list(drift.writes_hindered(gateway.replicator.connection(), host_role))
+    gateway.execute("REVOKE firmware FROM reports; ALTER ROLE reports RESET ALL")
+    assert [finding.blocking for finding in findings] == blocking
 
 
 def test_a_lower_limit_for_the_wal_is_named_but_kept(gateway: Gateway) -> None:
