@@ -212,7 +212,7 @@ class FlushControl:
             )
             if kept < len(slots):
                 self._parted.failed("The other gateway no longer has the changes that this gateway needs")
-                subscriptions.disable(own)
+                subscriptions.pause(own)
                 return
             self._parted.over()
             # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.

@@ -198,8 +198,7 @@ class _Rejoin:
         back = self._went_back() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
         # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
-        streams = subscriptions.streams(self._own)
-        unwritten = bool(streams) and all(stream.enabled for stream in streams)
+        unwritten = subscriptions.only_followed(self._own)
         restored = self._older_here or self._older_there or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
         if not self._older_here:  # else it lacks rows because they are newer than its data

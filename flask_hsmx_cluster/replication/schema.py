@@ -383,6 +383,11 @@ _OWNERS = b"""
 SELECT 'pg_database_owner' UNION SELECT rolname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
 JOIN pg_class c ON c.oid = prrelid JOIN pg_roles r ON r.oid = relowner WHERE pubname = ANY(%s) AND NOT rolsuper
 """
+# This is not a versioned step, so that a downgrade stays possible.
+_PAUSED = """
+-- Subscriptions that were disabled while this gateway followed, and the term of its last promotion before that.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.paused (name name PRIMARY KEY, subscription oid NOT NULL, term bigint NOT NULL)
+"""
 COMMIT_CHECK = """
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON hsmx_cluster.commit_check
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hsmx_cluster.guard_commit()
@@ -413,6 +418,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
             )
         for step in STEPS[present:]:
             connection.execute(step.encode())
+        connection.execute(_PAUSED)
         publication_checks.install(connection)
         connection.execute(_FUNCTIONS)
         connection.execute(long_values.FUNCTION)

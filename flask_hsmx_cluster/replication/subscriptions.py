@@ -75,6 +75,18 @@ SELECT gen_random_uuid(), schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
 WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 RETURNING table_name
 """
+_ALL_SUBSCRIPTIONS = """pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database()
+    AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
+# A promotion disables the subscriptions first, and then changes the term.
+_RECORD_PAUSED = f"""
+INSERT INTO hsmx_cluster.paused SELECT subname, s.oid, term FROM {_ALL_SUBSCRIPTIONS}, hsmx_cluster.node
+WHERE subenabled ON CONFLICT (name) DO UPDATE SET subscription = excluded.subscription, term = excluded.term
+"""
+_ONLY_FOLLOWED = f"""
+SELECT bool_and(subenabled OR s.oid IN (
+    SELECT subscription FROM hsmx_cluster.paused JOIN hsmx_cluster.node USING (term)))
+FROM {_ALL_SUBSCRIPTIONS}
+"""
 #: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
 LAUNCHER_TIMEOUT_S: Final = 5.0
 #: PostgreSQL restarts a terminated launcher after this time.
@@ -412,6 +424,17 @@ def disable(connection: Connection) -> None:
     with failures(Sentence("A subscription cannot be disabled")):
         for stream in streams(connection):
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
+
+
+def pause(connection: Connection) -> None:
+    """Disable the subscriptions until a rejoin, and record that no promotion did so."""
+    connection.execute(_RECORD_PAUSED.encode())
+    disable(connection)
+
+
+def only_followed(connection: Connection) -> bool:
+    """Return whether this gateway has not been promoted since it last followed every stream."""
+    return bool(fetch_one(connection, _ONLY_FOLLOWED))
 
 
 def forget_subscriptions(connection: Connection) -> None:

@@ -7,11 +7,19 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import long_values, publication_checks, schema, stream_monitor, subscriptions
+from flask_hsmx_cluster.replication import (
+    long_values,
+    promotion,
+    publication_checks,
+    schema,
+    stream_monitor,
+    subscriptions,
+)
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.sequences import Sequences
 from flask_hsmx_cluster.replication.stream_monitor import StreamMonitor
 from flask_hsmx_cluster.replication.worker import Replicator
 
@@ -185,6 +193,25 @@ def test_deletions_have_no_base_if_both_slots_are_lost(both: Hosted) -> None:
     both.rejoin(both.a, both.b, fork)
     assert ({"code": "old"}, None) in deletions(both.a)
     assert all(base is None for _, base in deletions(both.a))
+
+
+@pytest.mark.parametrize("promoted", [False, True])
+def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_promotion(
+    both: Hosted, promoted: bool
+) -> None:
+    subscriptions.pause(both.b.connection)
+    stop_streams(both)
+    if promoted:  # and failed before it dropped its subscriptions
+        promotion.promote(both.b.connection, Sequences(both.b.connection, both.scope), 3, 1e9)
+        both.app(both.b, "DELETE FROM voucher WHERE code = 'old'")
+    drop_slot(both.a, both.b)
+    drop_slot(both.b, both.a)
+    both.app(both.a, "INSERT INTO voucher VALUES ('sold')")
+    both.rejoin(both.b, both.a, fork_of(both.a))
+    if promoted:
+        assert ({"code": "old"}, None) in deletions(both.b)
+    else:
+        assert_in_step(both)
 
 
 def test_a_slot_that_was_dropped_is_not_silently_created_again(both: Hosted) -> None:
