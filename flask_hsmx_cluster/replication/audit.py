@@ -15,7 +15,7 @@ from ..errors import ClusterError, Finding, blocking_first
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
-from . import access, drift, event_triggers, requirements, table_checks, write_fence
+from . import access, drift, event_triggers, long_values, requirements, table_checks, write_fence
 from .config import PeerDatabase, ReplicatorConfig
 from .connections import Connection, failures, fetch_one
 from .host_login import HostLogin
@@ -168,11 +168,16 @@ class ServerAudit:
             # After a migration the periodic checks publish the tables again, and guard them too.
             migrated = table_checks.present_scope(connection, self._declared) != scope
             tables = [] if migrated else write_fence.unprotected(connection, scope)
+            detoasting = [] if migrated else _detoast_changes(connection, scope)
         except LockNotAvailable:  # a migration is running; the next audit looks again
             return restored
         if tables:
             write_fence.arm(connection, scope)
             restored.append(f"the write protection of {', '.join(tables)}")
+        for change in detoasting:
+            connection.execute(change)
+        if detoasting:
+            restored.append("the triggers for long values")
         mirrored = sum(bool(table.mirrored) for table in scope.shared())
         if not migrated and fetch_one(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
             for statement in mirror_trigger_sql(scope):
@@ -231,6 +236,11 @@ class ServerAudit:
                 blocking=False,
             )
         return None
+
+
+def _detoast_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
+    return list(long_values.changes(connection, tables))
 
 
 def _restore_roles(connection: Connection) -> list[str]:

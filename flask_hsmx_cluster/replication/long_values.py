@@ -30,6 +30,8 @@ BEGIN
         RETURN (ARRAY[NEW])[1];  -- an array holds the values themselves, not pointers to them
     END IF;
     RETURN NEW;
+EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN
+    RETURN NEW;  -- The trigger outlives a downgrade, and the condition may no longer fit the columns.
 END
 $$;
 """

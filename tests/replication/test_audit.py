@@ -22,9 +22,14 @@ from flask_hsmx_cluster.replication.worker import Replicator
 from . import stock
 from .side import NODE_IDS, wait_until
 
-SCOPE = Scope((TableScope("public", "voucher", "shared", mirrored=(("own", "other"),)),))
+SCOPE = Scope(
+    (
+        TableScope("public", "voucher", "shared", mirrored=(("own", "other"),)),
+        TableScope("public", "port", "shared", "id > 0", key=("id",)),
+    )
+)
 TABLES = """CREATE ROLE firmware LOGIN; CREATE ROLE reports LOGIN;
-CREATE TABLE voucher (id integer PRIMARY KEY, own integer, other integer);
+CREATE TABLE voucher (id integer PRIMARY KEY, own integer, other integer); CREATE TABLE port (id integer PRIMARY KEY);
 ALTER TABLE voucher OWNER TO firmware; GRANT SELECT ON voucher TO reports"""
 STATE = """SELECT
     (SELECT array_agg(lower(name) || setting ORDER BY name) FROM pg_file_settings
@@ -106,6 +111,8 @@ def gateway(prepared: Gateway) -> Iterator[Gateway]:
         "ALTER SYSTEM SET ssl = off; ALTER SYSTEM SET max_slot_wal_keep_size = -1",
         "DROP EVENT TRIGGER hsmx_cluster_before_ddl; DROP TRIGGER hsmx_cluster_guard ON voucher",
         "ALTER EVENT TRIGGER hsmx_cluster_after_ddl DISABLE; ALTER TABLE voucher DISABLE TRIGGER ALL",
+        "DROP TRIGGER zz_hsmx_cluster_detoast ON port",
+        "SET session_replication_role = replica; ALTER TABLE port DISABLE TRIGGER zz_hsmx_cluster_detoast",
         "ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER ALL",
         "ALTER ROLE hsmx_cluster_peer PASSWORD 'other' VALID UNTIL '2001-01-01' CONNECTION LIMIT 0",
         "ALTER ROLE hsmx_cluster_peer NOLOGIN NOREPLICATION",

@@ -162,6 +162,17 @@ def test_the_trigger_for_long_values_is_put_back(both: Hosted, statement: str) -
     assert subscriptions.adjustments(both.a.connection, both.scope) == []
 
 
+def test_a_leftover_trigger_for_long_values_stops_no_update(both: Hosted) -> None:
+    both.app(both.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
+    both.a.execute(
+        f"CREATE TRIGGER {long_values.TRIGGER} BEFORE UPDATE ON former FOR EACH ROW "
+        "EXECUTE FUNCTION hsmx_cluster.detoast($$kind <> 'wan'$$)"
+    )
+    for number, change in enumerate(("ALTER kind TYPE int USING 1", "RENAME kind TO sort", "DROP sort"), 1):
+        both.app(both.a, f"ALTER TABLE former {change}")
+        assert both.app(both.a, "UPDATE former SET id = id + 1 RETURNING id") == [(number,)]
+
+
 # -- lost slots ------------------------------------------------------------------------------------------------------
 
 
