@@ -373,7 +373,7 @@ class NodeRuntime:
                     if not self.database.keep(effect.term, effect.lease_s):
                         self.tell(events.DataKept(False))
                 case events.YieldData():
-                    if not self.database.give_up():
+                    if not self.database.give_up(effect.bulk):
                         self.tell(events.DataYielded(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
                     self.database.demote()
