@@ -65,6 +65,7 @@ class PathWatch:
         self.has_news = True
         self._rules_follow_role = rules_follow_role
         self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
+        self._faults_while_active: set[Step] = set()
         self._is_uplink = False
         self._failures = 0
         self._peer_wins = 0
@@ -88,7 +89,7 @@ class PathWatch:
         self.traced_at = None
         if self.fault is not None and not active:
             self._barred_until = now + RETRY_DELAY_S
-            self._worked[False].add(self.fault)
+            self._faults_while_active.add(self.fault)
 
     def record(self, trace: Trace, active: bool, settled: bool, now: float) -> None:
         """Take a trace.
@@ -121,7 +122,7 @@ class PathWatch:
         if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
             expected.add(Step.ROUTER)
         if not self._rules_follow_role:
-            expected |= self._worked[True] & _ROLE_INDEPENDENT
+            expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
         if self._peer_has_portal and Step.PING not in self.trace.results:
             expected.discard(Step.FORWARD)  # a gateway without an address cannot capture a web request
         return expected

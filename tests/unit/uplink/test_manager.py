@@ -250,3 +250,33 @@ def test_a_kernel_that_cannot_inject_is_named(pair):
 def test_a_malformed_report_is_refused(pair):
     with pytest.raises(RequestRefused):
         pair.a.answer(None, {"report": {"revision": 1, "paths": [{"key": 7}]}})
+
+
+@pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
+def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, step):
+    pair.firmware.services = ("load it",)
+    pair.b.result = failing(step)
+    pair.run()
+    pair.a.result = failing(step)
+    pair.run()
+    assert pair.a.alarms()
+    for _ in range(2):
+        pair.fail_over()
+        active, passive = (pair.a, pair.b) if pair.a.role == "active" else (pair.b, pair.a)
+        active.result, passive.result = failing(), failing(step)
+        pair.run()
+        assert passive.proof().holds
+        assert not pair.a.alarms() + pair.b.alarms()
+
+
+@pytest.mark.parametrize(("services", "passive_result"), [(("any",), failing()), ((), PORTAL)])
+def test_a_lasting_fault_stays_named_on_the_former_active_gateway(pair, services, passive_result):
+    pair.firmware.services = services
+    pair.b.result = passive_result
+    pair.run()
+    pair.a.result = failing(Step.REPLY)
+    pair.run()
+    pair.fail_over()
+    pair.run()
+    assert not pair.a.proof().holds
+    assert "could not serve" in pair.a.alarms()
