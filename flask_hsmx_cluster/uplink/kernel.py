@@ -61,6 +61,7 @@ class Kernel:
         self._requests = requests
         self._links: dict[str | int, KernelLink] = {}
         self.route_to = requests.route_to
+        self.addresses = requests.addresses
 
     def link(self, device: str | int) -> KernelLink | None:
         """Return a device by its name or index, as it was when first asked for; None if there is none."""

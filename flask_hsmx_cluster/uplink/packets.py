@@ -75,10 +75,13 @@ def _padded(payload: bytes, target: bytes) -> bytes:
 
 
 def neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
-    """Return an ARP request or a neighbour solicitation. With a source of zeros it changes nobody's cache."""
+    """Return an ARP request or a neighbour solicitation.
+
+    :param source: 0.0.0.0 changes nobody's cache. Never ``::``, which makes a starting target give its address up.
+    """
     if len(target) == 4:
         return struct.pack("!HHBBH6s4s6x4s", 1, _ETH_IPV4, 6, 4, _ARP_REQUEST, source_mac, source, target)
-    message = struct.pack("!B7x16s", _SOLICITATION, target) + (b"\1\1" + source_mac if any(source) else b"")
+    message = struct.pack("!B7x16s", _SOLICITATION, target) + b"\1\1" + source_mac
     return ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import cached_property
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 
 from ..linux.address_lease import ROUTE_METRIC
 from ..linux.injection import Injector
@@ -30,6 +30,7 @@ ATTEMPT_TIMEOUT_S = 0.2
 SHORT_TIMEOUT_S = 0.02
 #: The metric of a connected route, by IP version.
 _CONNECTED_METRIC = {4: 0, 6: 256}
+_LINK_LOCAL = ip_address("fe80::").packed
 #: Stands in for the MAC of a point-to-point device.
 _NO_MAC = bytes.fromhex("0248534d5800")
 
@@ -111,7 +112,7 @@ class _Run:
             return self._trace
         self._test_gateway(gateway)
         if not self._path.has_heartbeats and not self._active:
-            self._results[Step.PEER] = self._is_answered(self._port, self._nobody, self._path.address.ip.packed)
+            self._test_peer()
         self._test_uplink(route, simulated, known_portal)
         return self._trace
 
@@ -168,6 +169,10 @@ class _Run:
             capture.wait_for(is_answer, SHORT_TIMEOUT_S)
             or self._exchange(lambda: self._from_guest(ping, capture.syn(guest, gateway, HOPS)), is_answer)
         )
+
+    def _test_peer(self) -> None:
+        if source := self._neutral_source(self._port):
+            self._results[Step.PEER] = self._is_answered(self._port, source, self._path.address.ip.packed)
 
     def _test_local_route(self) -> None:
         try:
@@ -242,9 +247,7 @@ class _Run:
         self._results[Step.NAT] = public != self._path.guest
         if not self._results[Step.NAT]:  # a portal may have gone together with NAT
             self._results[Step.LOCAL_NAT] = False
-        # A reply to a virtual MAC arrives on the port below it.
-        on_macvlan = self._path.uplink and departure.device == device_name(self._path.uplink)
-        link = self._kernel.link(self._path.uplink if on_macvlan else departure.device)
+        link = self._uplink_port(departure.device)
         if link is None or not link.carrier:
             return
         self._trace.uplink = self._path.uplink or link.name
@@ -275,20 +278,42 @@ class _Run:
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
     def _test_router(self, link: KernelLink, router: bytes, simulated: bool) -> None:
-        if not router or len(link.mac) != 6:
+        port = self._uplink_port(link.name)
+        if not router or port is None or len(port.mac) != 6:
             return
         neighbour = self._kernel.neighbour(router, link.device)
         local = self._kernel.route_to(self._outside)
         # A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
-        has_own_source = not simulated and local.device == link.device and local.source not in self._path.shared
-        source = local.source if has_own_source and local.source else self._nobody
-        answered = self._is_answered(link, source, router, neighbour.permanent_mac)
+        has_own_source = not simulated and local.device == port.device and local.source not in self._path.shared
+        source = local.source if has_own_source and local.source else self._neutral_source(port)
+        if not source:
+            return
+        answered = self._is_answered(port, source, router, neighbour.permanent_mac)
         self._results[Step.ROUTER] = answered
         if not answered and not neighbour.permanent_mac:
             is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
             self._trace.router_is_dead = any(source) or is_stuck
 
+    def _uplink_port(self, device: str) -> KernelLink | None:
+        """Return a device, or the port below it if it has the uplink's virtual MAC. Replies arrive there."""
+        on_macvlan = self._path.uplink and device == device_name(self._path.uplink)
+        return self._kernel.link(self._path.uplink if on_macvlan else device)
+
     # -- sending and waiting ----------------------------------------------------------------------------------
+
+    def _neutral_source(self, link: KernelLink) -> bytes:
+        """Return the source of a neighbour request that needs no address in the target's network; b"" if none."""
+        return self._nobody if self._path.address.version == 4 else self._own_address(link, _LINK_LOCAL)
+
+    def _own_address(self, link: KernelLink, neighbour: bytes) -> bytes:
+        """Return a device's address in a neighbour's network, unless it is shared; b"" if it has none."""
+        for address in self._kernel.addresses():
+            if address.device != link.device:
+                continue
+            packed = ip_address(address.address).packed
+            if packed not in self._path.shared and ip_address(neighbour) in ip_interface(str(address)).network:
+                return packed
+        return b""
 
     def _is_answered(self, link: KernelLink, source: bytes, target: bytes, target_mac: bytes = b"") -> bool:
         """Ask for a neighbour on the wire.

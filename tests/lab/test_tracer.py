@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from ipaddress import ip_address, ip_interface
 
 import pytest
 
 from flask_hsmx_cluster.uplink import tracer
 from flask_hsmx_cluster.uplink.model import GuestPath, Step, Trace
+from flask_hsmx_cluster.uplink.packets import Capture
 from flask_hsmx_cluster.uplink.tracer import Tracer
 from sample_app.lab import Lab
 from sample_app.lab.namespace import Namespace
@@ -100,12 +102,12 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def trace(namespace: Namespace, version: int, active: bool) -> Trace:
+def trace(namespace: Namespace, version: int, active: bool, **differences) -> Trace:
     shared = frozenset({ip_interface(WAN_ADDRESSES[version]).ip.packed})
     router = ip_address(ROUTERS[version]).packed
     path = GuestPath("lan1", ip_interface(SHARED_ADDRESSES[version]), uplink="wan0", router=router, shared=shared)
     with namespace.entered(), closing(Tracer()) as instrument:
-        return instrument.trace(path, active)
+        return instrument.trace(replace(path, **differences), active)
 
 
 @contextmanager
@@ -115,6 +117,27 @@ def changed(namespace: Namespace, commands: tuple[str, str]) -> Iterator[None]:
         yield
     finally:
         namespace.run("sh", "-c", commands[1])
+
+
+@pytest.fixture
+def requests(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The neighbour requests that go onto the wire."""
+    packets, send = [], Capture.send
+
+    def record(capture: Capture, port: str, mac: bytes, packet: bytes) -> None:
+        packets.append(packet)
+        send(capture, port, mac, packet)
+
+    monkeypatch.setattr(Capture, "send", record)
+    return packets
+
+
+@pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
+def test_ipv6_neighbours_are_asked_from_a_link_local_address(lab: Lab, requests: list[bytes], active: bool) -> None:
+    namespace = (lab.a if active else lab.b).namespace
+    steps = {Step.ROUTER} if active else {Step.ROUTER, Step.PEER}
+    wait_until(lambda: trace(namespace, 6, active, has_heartbeats=False).passed >= steps, timeout_s=5)
+    assert {ip_address(packet[8:24]).is_link_local for packet in requests} == {True}
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
