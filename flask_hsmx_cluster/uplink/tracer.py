@@ -282,10 +282,7 @@ class _Run:
         if not router or port is None or len(port.mac) != 6:
             return
         neighbour = self._kernel.neighbour(router, link.device)
-        local = self._kernel.route_to(self._outside)
-        # A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
-        has_own_source = not simulated and local.device == port.device and local.source not in self._path.shared
-        source = local.source if has_own_source and local.source else self._neutral_source(port)
+        source = self._source_towards(router, port, simulated)
         if not source:
             return
         answered = self._is_answered(port, source, router, neighbour.permanent_mac)
@@ -293,6 +290,16 @@ class _Run:
         if not answered and not neighbour.permanent_mac:
             is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
             self._trace.router_is_dead = any(source) or is_stuck
+
+    def _source_towards(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
+        """Return the address from which to ask the router; b"" if there is none.
+
+        A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
+        """
+        local = self._kernel.route_to(self._outside)
+        if not simulated and local.device == port.device and local.source and local.source not in self._path.shared:
+            return local.source
+        return self._own_address(port, router) or self._neutral_source(port)
 
     def _uplink_port(self, device: str) -> KernelLink | None:
         """Return a device, or the port below it if it has the uplink's virtual MAC. Replies arrive there."""

@@ -178,3 +178,13 @@ def test_a_trace_leaves_no_route_and_no_filter(lab: Lab) -> None:
     assert trace(lab.b.namespace, 4, active=False).results[Step.REPLY]
     assert lab.b.namespace.run("ip", "route", "show", "proto", "75") == ""
     assert lab.b.namespace.run("tc", "filter", "show", "dev", "lo", "egress") == ""
+
+
+@pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
+def test_the_router_is_asked_from_an_own_address_beside_a_shared_one(
+    lab: Lab, requests: list[bytes], active: bool
+) -> None:
+    namespace = (lab.a if active else lab.b).namespace
+    with changed(namespace, entry("addr {} 203.0.113.12/24 dev wan0")):
+        assert trace(namespace, 4, active).results[Step.ROUTER]
+    assert {str(ip_address(packet[14:18])) for packet in requests} == {"203.0.113.12"}
