@@ -60,6 +60,12 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
             return Sentence("The active gateway does not answer on %(port)s.", port=port)
 
 
+def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
+    """Name a step that fails on the passive gateway, where the role may be the reason."""
+    excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
+    return joined([describe_failure(step, path, trace), excuse])
+
+
 def describe_success(path: GuestPath, trace: Trace) -> str:
     """Say how far the test packets of a path without a fault have come."""
     network, uplink = str(path.address.network), trace.uplink
@@ -69,10 +75,22 @@ def describe_success(path: GuestPath, trace: Trace) -> str:
             network=network,
             uplink=uplink,
         )
-    if trace.results.get(Step.ROUTE):
+    if trace.results.get(Step.FORWARD):
+        return Sentence(
+            "A test packet from %(network)s left through %(uplink)s. No test reply was seen.",
+            network=network,
+            uplink=uplink,
+        )
+    if trace.portal:
         return Sentence(
             "Packets from %(network)s are routed to %(uplink)s. The firewall stops test packets, as a captive portal "
             "does, so forwarding was not seen.",
+            network=network,
+            uplink=uplink,
+        )
+    if trace.results.get(Step.ROUTE):
+        return Sentence(
+            "Packets from %(network)s are routed to %(uplink)s. No test packet left, so forwarding was not seen.",
             network=network,
             uplink=uplink,
         )

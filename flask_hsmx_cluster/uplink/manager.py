@@ -24,7 +24,7 @@ from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.participant_config import stated_by
 from ..settings.model import Settings
-from .findings import alarm_of, describe_failure, describe_success
+from .findings import alarm_of, describe_failure, describe_success, describe_unproven
 from .model import Step, Trace, paths_of
 from .tracer import Tracer
 from .watch import PathReport, PathWatch
@@ -169,6 +169,10 @@ class UplinkManager(Manager):
                 return Proof("uplink", subject, False, text, observed_at, max_age_s)
         if self._problem is not None:  # nothing was seen; the alarm says why
             return Proof("uplink", subject)
+        for watch in watches:
+            if step := watch.unproven:
+                text = describe_unproven(step, watch.path, watch.trace)
+                return Proof("uplink", subject, True, text, observed_at, max_age_s)
         if watches:
             routed = [watch for watch in watches if watch.trace.results.get(Step.ROUTE)]
             weakest = min(routed or watches, key=lambda watch: watch.trace.results.get(Step.REPLY, False))

@@ -80,6 +80,7 @@ class Trace:
     :param faces_uplink: the default route leaves through the network's own port.
     :param router_is_dead: its silence is certainly a fault. A live router may ignore a request without a source.
     :param portal: the firewall treats the unknown guest's web request differently from its ping, on purpose.
+    :param forwarding_is_off: the kernel's setting ``forwarding`` is why the packet had no route.
     """
 
     results: dict[Step, bool] = field(default_factory=dict)
@@ -87,6 +88,7 @@ class Trace:
     faces_uplink: bool = False
     router_is_dead: bool = False
     portal: bool = False
+    forwarding_is_off: bool = False
 
     @property
     def passed(self) -> set[Step]:

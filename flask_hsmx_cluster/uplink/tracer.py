@@ -13,6 +13,7 @@ from ipaddress import ip_address, ip_interface
 from ..linux.address_lease import ROUTE_METRIC
 from ..linux.injection import Injector
 from ..linux.netlink import KernelLink, KernelRoute, RequestSocket
+from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
 from .kernel import Kernel, would_answer_arp
 from .model import GuestPath, Step, Trace
@@ -217,6 +218,8 @@ class _Run:
             self._test_local_nat(link)
         elif not self._path.dials:  # a connection that is down has its own alarm
             self._results[Step.ROUTE] = False
+            version = self._path.address.version
+            self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
         if link is not None:
             self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
 

@@ -84,6 +84,12 @@ class PathWatch:
             return self.traced_at is None or self.failure is not None
         return not self._compared or 0 < self._peer_wins < COMPARISONS
 
+    @property
+    def unproven(self) -> Step | None:
+        """The first step that failed in the last trace, and has worked on an active gateway."""
+        steps = self.trace.failed & self._worked[True]
+        return next((step for step in Step if step in steps), None)
+
     def change_role(self, active: bool, now: float) -> None:
         """Keep the role from coming back for a fault that only an active gateway may be able to see."""
         self.traced_at = None
@@ -123,6 +129,8 @@ class PathWatch:
             expected.add(Step.ROUTER)
         if not self._rules_follow_role:
             expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
+        if self.trace.forwarding_is_off:  # both roles need that setting, whatever the firmware does
+            expected |= self._worked[True] & {Step.ROUTE}
         if self._peer_has_portal and Step.PING not in self.trace.results:
             expected.discard(Step.FORWARD)  # a gateway without an address cannot capture a web request
         return expected

@@ -188,3 +188,9 @@ def test_the_router_is_asked_from_an_own_address_beside_a_shared_one(
     with changed(namespace, entry("addr {} 203.0.113.12/24 dev wan0")):
         assert trace(namespace, 4, active).results[Step.ROUTER]
     assert {str(ip_address(packet[14:18])) for packet in requests} == {"203.0.113.12"}
+
+
+def test_forwarding_that_is_off_is_told_from_a_missing_route(lab: Lab) -> None:
+    assert not trace(lab.b.namespace, 4, active=False, uplink="", router=b"").forwarding_is_off
+    with changed(lab.b.namespace, sysctl("ipv4/conf/lan1/forwarding", 0, 1)):
+        assert trace(lab.b.namespace, 4, active=False).forwarding_is_off

@@ -280,3 +280,35 @@ def test_a_lasting_fault_stays_named_on_the_former_active_gateway(pair, services
     pair.run()
     assert not pair.a.proof().holds
     assert "could not serve" in pair.a.alarms()
+
+
+def test_a_passive_gateway_that_never_forwarded_fails_despite_hooks(pair):
+    pair.firmware.hooks = ("any",)
+    pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
+    pair.run(12)
+    assert not pair.b.proof().holds
+    assert "does not route" in pair.b.alarms()
+
+
+def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
+    pair.a.result = pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
+    pair.run()
+    assert pair.b.proof().holds
+    assert not pair.a.alarms() + pair.b.alarms()
+
+
+@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "does not route"), (failing(Step.NAT), "without NAT")])
+def test_the_proof_names_what_only_the_active_gateway_has_shown(pair, result, text):
+    pair.firmware.hooks = ("any",)
+    pair.b.result = result
+    pair.run()
+    assert pair.b.proof().holds
+    assert text in pair.b.proof().text
+    assert "only a failover can test it" in pair.b.proof().text
+
+
+@pytest.mark.parametrize("result", [failing(Step.FORWARD, Step.NAT, Step.REPLY), failing(Step.REPLY), PORTAL])
+def test_the_proof_names_a_portal_only_if_one_was_met(pair, result):
+    pair.a.result = pair.b.result = result
+    pair.run()
+    assert ("captive portal" in pair.b.proof().text) == result.portal
