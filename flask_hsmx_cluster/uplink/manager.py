@@ -16,16 +16,18 @@ from ..alarms import Alarm, AlarmRegistry
 from ..decision.health import BETTER_AFTER_S
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError, RequestRefused
+from ..firewall.named_ports import left_behind, read_references
 from ..heartbeat.topology import shared_by_port
 from ..linux.clock import boot_time_s
 from ..linux.injection import CannotInject
+from ..linux.virtual_mac import device_name
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.participant_config import stated_by
 from ..settings.model import Settings
 from .findings import alarm_of, describe_failure, describe_success, describe_unproven
-from .model import Step, Trace, paths_of
+from .model import GuestPath, Step, Trace, paths_of
 from .tracer import Tracer
 from .watch import PathReport, PathWatch
 
@@ -241,6 +243,8 @@ class UplinkManager(Manager):
             self._soon(UPLINK_JOB)
             return
         had_failed, now = watch.failure is not None, boot_time_s()
+        if not active and watch.would_fail(trace) and not watch.rules_follow_role:
+            watch.rules_follow_role = _names_only_macvlan(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)
         if had_failed and watch.failure is None and trace.results and not active:
             self._cluster.heartbeat.report_repair((watch.path.port, trace.uplink))
@@ -295,3 +299,8 @@ class UplinkManager(Manager):
             self._watches[key].learn(path)
             self._watches[key].has_news = False
         return reports
+
+
+def _names_only_macvlan(path: GuestPath) -> bool:
+    """Return whether the firmware has rules that the passive gateway's test packets miss: they arrive on the port."""
+    return path.virtual_mac and any(left_behind(read_references(), device_name(path.port), path.port))

@@ -192,6 +192,8 @@ class _Run:
     def _test_uplink(self, route: KernelRoute, simulated: bool, known_portal: bool) -> None:
         if self._results.get(Step.CARRIER) is False or (self._path.dials and not self._active):
             return
+        departure = self._ping_outside(route)
+        route = self._route_taken(route, departure)
         link = self._kernel.link(route.device) if route.device else None
         if link is not None and link.name in self._path.links:  # the passive gateway's own internet access
             self._results[Step.ROUTE] = False
@@ -201,12 +203,6 @@ class _Run:
             self._results[Step.CARRIER] = link.carrier
             if not link.carrier:
                 return
-        ping = self._capture.echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
-        if link is None:  # a firewall mark may still give it a route
-            self._from_guest(ping)
-            departure = self._capture.wait_for(self._goes_outside, SHORT_TIMEOUT_S)
-        else:
-            departure = self._exchange(lambda: self._from_guest(ping), self._goes_outside)
         if departure is not None:
             self._results[Step.ROUTE] = self._results[Step.FORWARD] = True
             self._test_reply(departure, simulated)
@@ -222,6 +218,26 @@ class _Run:
             self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
         if link is not None:
             self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
+
+    def _ping_outside(self, route: KernelRoute) -> Packet | None:
+        """Return the guest's ping as it leaves. A firewall mark may give it a way that the lookup does not show."""
+        ping = self._capture.echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
+        link = self._kernel.link(route.device) if route.device else None
+        if link is not None and link.carrier and link.name not in self._path.links:
+            return self._exchange(lambda: self._from_guest(ping), self._goes_outside)
+        self._from_guest(ping)
+        return self._capture.wait_for(self._goes_outside, SHORT_TIMEOUT_S)
+
+    def _route_taken(self, route: KernelRoute, departure: Packet | None) -> KernelRoute:
+        """Correct a lookup by what the ping did. The router is unknown if no lookup leads where the ping left."""
+
+        def arrives_on_macvlan(packet: Packet) -> bool:
+            return not packet.outgoing and packet.kind is Kind.ECHO_REQUEST and packet.device == self._device.name
+
+        if self._device != self._port and not self._capture.wait_for(arrives_on_macvlan, 0):  # it was steered
+            route = self._kernel.route_to(self._outside, self._path.guest, self._port.device)
+        link = self._kernel.link(departure.device) if departure else None
+        return route if link is None or link.device == route.device else KernelRoute(link.device)
 
     def _meets_portal(self) -> bool:
         """Return whether the gateway captures a web request, or lets it pass, although it stops pings."""

@@ -48,6 +48,7 @@ class PathWatch:
     """The state of one path on this gateway. Times are boot time in s.
 
     :param rules_follow_role: the firmware has services or hooks, which may change routes and rules with the role.
+        Rules that name only a virtual MAC's device also apply to the active gateway alone.
     """
 
     def __init__(self, path: GuestPath, rules_follow_role: bool) -> None:
@@ -63,7 +64,7 @@ class PathWatch:
         self.is_provisional = False
         #: The peer has not been told all that has worked here.
         self.has_news = True
-        self._rules_follow_role = rules_follow_role
+        self.rules_follow_role = rules_follow_role
         self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
         self._faults_while_active: set[Step] = set()
         self._is_uplink = False
@@ -108,7 +109,7 @@ class PathWatch:
         expected = self._expected(active)
         self.failure = next((step for step in Step if step in expected and trace.results.get(step) is False), None)
         self._is_uplink |= trace.faces_uplink and self.failure is None
-        self.is_provisional = self._rules_follow_role and not settled
+        self.is_provisional = self.rules_follow_role and not settled
         if not self.is_provisional and not self._is_uplink:
             self.has_news |= not trace.passed <= self._worked[active]
             self._worked[active] |= trace.passed
@@ -123,11 +124,15 @@ class PathWatch:
         if self.fault is not None or (self._failures >= FAILURES and not self.is_provisional):
             self.fault = self.failure
 
+    def would_fail(self, trace: Trace) -> bool:
+        """Return whether a trace of the passive gateway lacks a step that is expected so far."""
+        return not trace.failed.isdisjoint(self._expected(active=False))
+
     def _expected(self, active: bool) -> set[Step]:
         expected = self._worked[active] | {Step.CARRIER}
         if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
             expected.add(Step.ROUTER)
-        if not self._rules_follow_role:
+        if not self.rules_follow_role:
             expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
         if self.trace.forwarding_is_off:  # both roles need that setting, whatever the firmware does
             expected |= self._worked[True] & {Step.ROUTE}

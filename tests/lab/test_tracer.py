@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -194,3 +195,41 @@ def test_forwarding_that_is_off_is_told_from_a_missing_route(lab: Lab) -> None:
     assert not trace(lab.b.namespace, 4, active=False, uplink="", router=b"").forwarding_is_off
     with changed(lab.b.namespace, sysctl("ipv4/conf/lan1/forwarding", 0, 1)):
         assert trace(lab.b.namespace, 4, active=False).forwarding_is_off
+
+
+#: The main table's default route leads to a port without a carrier. Table 100 leads to the router.
+DEAD_MAIN_UPLINK = (
+    "ip link add dead0 up type veth peer name dead1; ip route add default dev dead0 metric 1;"
+    f"ip route add default via {ROUTERS[4]} table 100; ip route add throw 10.5.0.0/16 table 100",
+    "ip link del dead0; ip route flush table 100",
+)
+VIRTUAL_MAC = "02:00:00:00:05:01"
+
+
+def test_the_uplink_is_where_a_firewall_mark_sends_the_ping(lab: Lab) -> None:
+    namespace = lab.a.namespace
+    with (
+        changed(namespace, DEAD_MAIN_UPLINK),
+        changed(namespace, entry("rule {} fwmark 7 lookup 100")),
+        changed(namespace, rule("prerouting", "meta mark set 7")),
+    ):
+        wait_until(lambda: Step.REPLY in trace(namespace, 4, True, uplink="", router=b"").passed, timeout_s=5)
+        result = trace(namespace, 4, True, uplink="", router=b"")
+    assert (result.uplink, result.failed) == ("wan0", set())
+
+
+@pytest.mark.parametrize("steered", [True, False], ids=["steered", "not steered"])
+def test_the_route_is_looked_up_for_the_device_that_gets_a_virtual_macs_packets(lab: Lab, steered: bool) -> None:
+    namespace = lab.a.namespace
+    mac = json.loads(namespace.run("ip", "-j", "link", "show", "lan1"))[0]["address"]
+    macvlan = f"ip link add vm-lan1 link lan1 address {VIRTUAL_MAC} up type macvlan", "ip link del vm-lan1"
+    steering = f"ether daddr {VIRTUAL_MAC} meta protocol ip ether daddr set {mac} meta pkttype set host"
+    with (
+        changed(namespace, DEAD_MAIN_UPLINK),
+        changed(namespace, macvlan),
+        changed(namespace, entry(f"rule {{}} iif {'lan1' if steered else 'vm-lan1'} lookup 100")),
+        changed(namespace, rule("ingress device lan1", steering if steered else "counter")),
+    ):
+        result = trace(namespace, 4, True, uplink="", router=b"", virtual_mac=True)
+    assert result.uplink == "wan0"
+    assert result.passed >= {Step.CARRIER, Step.ROUTER, Step.FORWARD}

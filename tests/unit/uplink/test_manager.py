@@ -312,3 +312,15 @@ def test_the_proof_names_a_portal_only_if_one_was_met(pair, result):
     pair.a.result = pair.b.result = result
     pair.run()
     assert ("captive portal" in pair.b.proof().text) == result.portal
+
+
+@pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
+def test_rules_for_the_virtual_macs_device_alone_are_no_fault_of_the_passive_gateway(pair, monkeypatch, named):
+    monkeypatch.setattr(manager, "read_references", lambda: [named])
+    monkeypatch.setattr(manager, "left_behind", lambda names, old, _new: [name for name in names if name == old])
+    virtual_ips = (replace(SETTINGS.virtual_ips[0], virtual_mac=True),)
+    pair.a.settings = pair.b.settings = replace(SETTINGS, virtual_ips=virtual_ips)
+    pair.b.result = failing(Step.FORWARD)
+    pair.run()
+    assert pair.b.proof().holds == (named == "vm-lan0")
+    assert bool(pair.b.alarms()) == (named == "lan0")
