@@ -35,6 +35,8 @@ CHECK_INTERVAL_S = 5.0
 ROLE_INTERVAL_S = 1.0
 #: With a virtual MAC, the firmware's rules and services are read this often, s.
 FIRMWARE_INTERVAL_S = 15.0
+#: Services and hooks may add rules and sockets this long after a takeover. They are read every second meanwhile, s.
+SETTLE_DELAY_S = 10.0
 #: The same repair is recorded at most this often, s.
 SAME_EVENT_INTERVAL_S = 600.0
 PEER_TIMEOUT_S = 6.0
@@ -69,11 +71,19 @@ class NetworksManager(Manager):
         self._active = False
         self._checked_at: float | None = None
         self._firmware_read_at = float("-inf")
+        self._settled_at = float("-inf")
         self._recorded_at: dict[tuple[str, ...], float] = {}
         rpc.handle("check_virtual_mac", self._on_check_virtual_mac)
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (lambda: ROLE_INTERVAL_S if self._proxy_guard.needed else CHECK_INTERVAL_S, self.check)}
+        return {JOB: (self._period_s, self.check)}
+
+    def _period_s(self) -> float:
+        return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
+
+    def _is_settling(self) -> bool:
+        """Return whether a takeover is so recent that a virtual MAC may still come to need steering."""
+        return boot_time_s() < self._settled_at and any(part.port.virtual_mac for part in self._sysctls)
 
     def proofs(self) -> Iterator[Proof]:
         settings = self._applied_settings()
@@ -94,9 +104,13 @@ class NetworksManager(Manager):
         now = boot_time_s()
         settings = self._applied_settings()
         active = settings is not None and self._cluster.role() == "active"
+        if active and not self._active:
+            self._settled_at = now + SETTLE_DELAY_S
+            self._firmware_read_at = now  # the next run reads it: this one must not compete with the takeover
+        is_due = active != self._active or self._is_settling() or _is_due(self._checked_at, CHECK_INTERVAL_S)
         if settings is not self._settings:
             self._configure(settings)
-        elif self._proxy_guard.needed and active == self._active and not _is_due(self._checked_at, CHECK_INTERVAL_S):
+        elif self._proxy_guard.needed and not is_due:
             return "the role is unchanged"
         self._active = active
         alarms = [*self._restore_sysctls(), *self._guard_proxies(), *self._steer_virtual_macs()]
@@ -152,7 +166,7 @@ class NetworksManager(Manager):
             )
 
     def _steer_virtual_macs(self) -> Iterator[Alarm]:
-        if _is_due(self._firmware_read_at, FIRMWARE_INTERVAL_S):
+        if _is_due(self._firmware_read_at, ROLE_INTERVAL_S if self._is_settling() else FIRMWARE_INTERVAL_S):
             self._steering = self._plan_steering(part.port for part in self._sysctls)
             self._firmware_read_at = boot_time_s()
         plans = self._steering
