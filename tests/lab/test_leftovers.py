@@ -1,0 +1,25 @@
+"""The installation page's commands remove the packet rules that an agent leaves behind."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from flask_hsmx_cluster.networks import proxy_guard, steering
+from sample_app.lab import Lab
+
+PAGE = Path(__file__).parents[2] / "docs" / "installation.md"
+
+
+def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None:
+    going_back, uninstalling = re.findall(r"(?ms)^for table in .*?^while .*?$", PAGE.read_text())
+    assert going_back == uninstalling
+    with Lab() as lab:
+        namespace = lab.a.namespace
+        for table in (f"arp {proxy_guard.TABLE}", f"ip6 {proxy_guard.TABLE}", f"netdev {steering.TABLE}"):
+            namespace.run("nft", f"add table {table}")
+        namespace.ip(*(f"rule add fwmark {proxy_guard.MARK} iif {port} blackhole" for port in ("lan0", "lo")))
+        for _ in range(2):
+            namespace.run("sh", "-ec", going_back)
+            assert "hsmx" not in namespace.run("nft", "list tables")
+            assert "blackhole" not in namespace.run("ip", "rule", "show")
