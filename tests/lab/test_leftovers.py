@@ -12,7 +12,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "installation.md"
 
 
 def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None:
-    going_back, uninstalling = re.findall(r"(?ms)^for table in .*?^while .*?$", PAGE.read_text())
+    going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", PAGE.read_text())
     assert going_back == uninstalling
     with Lab() as lab:
         namespace = lab.a.namespace
