@@ -28,7 +28,7 @@ from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
 from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
-from ..networks import manager as networks
+from ..networks.manager import JOB as NETWORKS_JOB
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
@@ -50,7 +50,7 @@ from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesPr
 log = logging.getLogger("flask_hsmx_cluster.agent")
 DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
 #: These jobs must run while the others hang on a link or a database.
-URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB, networks.JOB)
+URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB, NETWORKS_JOB)
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
@@ -169,8 +169,12 @@ def run(config: AgentConfig) -> None:
         post=partial(post, stalled=set()),
     )
 
-    for role in ("active", "passive"):  # at once: an active gateway must stop pulling files
-        writer.when(role, partial(jobs.soon, SET_UP))
+    def follow_role() -> None:
+        jobs.soon(SET_UP)  # an active gateway must stop pulling files
+        jobs.soon(NETWORKS_JOB)
+
+    for role in ("active", "passive"):
+        writer.when(role, follow_role)
 
     loop.step_aside = service.step_aside
 
