@@ -32,6 +32,8 @@ MAX_REPORT_AGE_S = 40.0
 ASK_TIMEOUT_S = 3.0
 #: A failover on request waits this long for the proofs, s.
 READY_TIMEOUT_S = 5.0
+#: It waits only for the next heartbeat if the roles forbid it, s.
+ROLES_TIMEOUT_S = 1.0
 MAX_PROOFS = 2000
 
 
@@ -110,24 +112,19 @@ class ReadinessManager(Manager):
         :param force: only require that the other gateway is heard.
         :raises RequestRefused: a failover would not work.
         """
-        deadline = boot_time_s() + READY_TIMEOUT_S
+        began_at = boot_time_s()
         while True:
             if not force:
                 self.ask_peer()
                 if self._failure:
                     self._answer = None  # an earlier report is not good enough for this
             readiness = self.evaluate(self._cluster.heartbeat.snapshot())
-            unproven = {line.key: line.text for line in readiness.evidence if line.state != "proven"}
-            if obstacle := unproven.get(PEER) or (None if force else unproven.get(ROLES)):
-                remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
-                raise RequestRefused(Sentence("A failover would not work now. %(why)s", why=obstacle), remedy)
-            if force or readiness.ready:
+            unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+            if not unproven or (force and PEER not in unproven):
                 return
-            if boot_time_s() >= deadline:
-                raise RequestRefused(
-                    Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())),
-                    Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
-                )
+            timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
+            if boot_time_s() - began_at >= timeout_s:
+                raise _refusal(readiness, can_be_forced=not unproven & {PEER, ROLES})
             time.sleep(UNREADY_REFRESH_AGE_S)
 
     def ask_peer(self) -> str:
@@ -189,6 +186,14 @@ class ReadinessManager(Manager):
             return [replace(line, text=self._failure or line.text)]
         reported = answer.report.evidence if answer.report else ()
         return [line, *(_aged(entry, peer["name"], now - answer.received_at) for entry in reported)]
+
+
+def _refusal(readiness: Readiness, can_be_forced: bool) -> RequestRefused:
+    if can_be_forced:
+        remedy = Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk.")
+    else:
+        remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+    return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
 
 
 def _is_heard(peer: Json | None) -> bool:
