@@ -43,7 +43,7 @@ def test_the_device_is_up_only_while_the_address_is_held() -> None:
         prepare_port("lan0")
         device = ensure_device(requests, ports["lan0"], mac)
         assert ensure_device(requests, ports["lan0"], mac).index == device.index
-        lease = AddressLease(requests, [placed(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 2)
+        lease = AddressLease(requests, [placed(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 600)
         assert "UP" not in link(lab.a, device.name)["flags"]  # type: ignore[operator]
         lease.hold()
         assert "UP" in link(lab.a, device.name)["flags"]  # type: ignore[operator]
