@@ -182,6 +182,7 @@ def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", range(1, 5))
 @pytest.mark.parametrize("author", ["A", "B"])
+@pytest.mark.slow
 def test_a_crash_after_each_message_heals(world: World, author: str, at: int, delivered: bool) -> None:
     world.tap = Stop(at, delivered)
     with pytest.raises(Stop.Died):

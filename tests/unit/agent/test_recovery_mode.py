@@ -24,6 +24,8 @@ from flask_hsmx_cluster.settings.revisions import Heads
 from tests.unit.networks.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:

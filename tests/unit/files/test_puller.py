@@ -101,6 +101,7 @@ def test_what_only_this_gateway_had_outlasts_any_number_of_changes_while_deletio
     assert gateway.asides()[1] == {f"own{number}": "only here" for number in range(9)}
 
 
+@pytest.mark.slow
 def test_what_cut_off_passes_have_left_goes_however_deep_it_lies(gateway: Gateway) -> None:
     deepest = gateway.here
     for _ in range(1200):

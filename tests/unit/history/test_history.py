@@ -19,6 +19,8 @@ from flask_hsmx_cluster.sentence import Sentence
 from ..gateways import ENDS_OF_B, settings_of_one
 from .pair import NOON, Pair
 
+pytestmark = pytest.mark.slow
+
 THOROUGH = pytest.mark.thorough
 
 

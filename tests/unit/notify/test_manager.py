@@ -17,6 +17,8 @@ from flask_hsmx_cluster.notify.message import Message
 from flask_hsmx_cluster.notify.policy import GRACE_S, PUT_OFF_S
 from tests.unit.gateways import World
 
+pytestmark = pytest.mark.slow
+
 TARGET = Target("noc", "webhook", "https://x.example/", password="geheim")
 
 

@@ -19,6 +19,8 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PairingFailed,
 from flask_hsmx_cluster.preflight import checks
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, port, settings_of_one, without_real_links
 
+pytestmark = pytest.mark.slow
+
 OTHER_CODE = "0000-0000-0000-0000-0000"
 
 

@@ -16,6 +16,8 @@ from flask_hsmx_cluster.peer.invitation import Creator
 from flask_hsmx_cluster.peer.rpc import open_answer
 from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
 
+pytestmark = pytest.mark.slow
+
 ENDS_OF_C = {
     "sync": {"port": "sync0", "address": "10.9.0.3/24"},
     "backup": {"port": "backup0", "address": "10.8.0.3/24"},

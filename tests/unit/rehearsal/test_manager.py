@@ -16,6 +16,8 @@ from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
 from ..gateways import ENDS_OF_B
 from .examples import sheet as example
 
+pytestmark = pytest.mark.slow
+
 OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
 
 

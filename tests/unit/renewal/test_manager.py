@@ -13,6 +13,8 @@ from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
 
+pytestmark = pytest.mark.slow
+
 
 def certificate(number: int, days: float = 365) -> Certificate:
     end = int(time.time() + days * DAY_S)
