@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.pppoe.config import Connection
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
@@ -181,8 +181,13 @@ def stored(lab: Lab) -> dict[str, list[Any]]:
 
 def record(lab: Lab) -> set[tuple[object, ...]]:
     """Rehearse once, and return the records. Version 0.1.0 has none."""
-    wait_until(lambda: not lab.a.call("rehearsal")["obstacles"], lambda: str(lab.a.call("rehearsal")))
-    lab.a.call("rehearsal_begin", fail_back=True)
+
+    def begins() -> bool:
+        with suppress(ChecksFailed):  # the pair is not ready yet
+            return bool(lab.a.call("rehearsal_begin", fail_back=True))
+        return False
+
+    wait_until(begins, lambda: str(lab.a.call("rehearsal")))
     wait_until(lambda: all(has_rehearsed(gateway) for gateway in lab.gateways))
     if in_order(lab) is lab.b:
         hand_over(lab, lab.a)
