@@ -39,9 +39,12 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
 
     assert within(TIMEOUT_S, lambda: (lab.a.node_name, "started") in told(lab.b) and told(lab.a) == told(lab.b))
     assert (lab.b.node_name, "active") in told(lab.a)
-    for gateway in lab.gateways:
-        states = [period["state"] for period in gateway.call("history")["lanes"][0]["periods"]]
-        assert states[-3:] == ["active", "off", "passive"]
+
+    def last_states(gateway: Gateway) -> list[str]:
+        return [period["state"] for period in gateway.call("history")["lanes"][0]["periods"]][-3:]
+
+    # Each gateway needs a copy of the other one's record that covers the restart.
+    assert within(TIMEOUT_S, lambda: last_states(lab.a) == last_states(lab.b) == ["active", "off", "passive"])
     support = collect(lab.a.call)
     assert {one["part"] for one in support["missing"]} == {"systemd journal"}
     assert "Became active" in json.dumps(support["gateways"][1]["journal"])
