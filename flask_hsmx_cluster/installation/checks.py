@@ -9,6 +9,7 @@ import os
 import pwd
 import re
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -29,6 +30,8 @@ from . import machine, unit
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
+PROOFS_TIMEOUT_S = 30.0
+PROOFS_POLL_INTERVAL_S = 0.5
 _MAX_PROCESSES = 8192
 _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
     ">=": lambda have, want: have >= want,
@@ -116,12 +119,24 @@ def check_machine() -> MachineReport:
     return report
 
 
+def _await_proofs() -> dict[str, Any]:
+    """Return the status once no proof is unknown. A new pair is still making its first observations."""
+    deadline = time.monotonic() + PROOFS_TIMEOUT_S
+    while True:
+        status = state().call("status")
+        unknown = any(proof["state"] == "unknown" for proof in status["readiness"].get("proofs", ()))
+        if not unknown or time.monotonic() > deadline:
+            return status
+        time.sleep(PROOFS_POLL_INTERVAL_S)
+
+
 def _ask(config: AgentConfig) -> Machine:
     try:
         status, held = state().call("status"), state().call("settings")
         if not held["formed"]:
             return Machine(config, status)
         preflight = state().call("preflight", settings=None)
+        status = _await_proofs()
     except ClusterError as error:
         return Machine(config, agent_error=error)
     return Machine(

@@ -65,7 +65,7 @@ def test_a_hand_over_to_a_database_that_stands_still_is_refused_and_no_write_is(
             asked = operator.submit(active.cli, "failover")
             while not asked.done():
                 sell(connection)
-        with pytest.raises(CommandFailed, match="A failover would not work now|confirms writes too slowly"):
+        with pytest.raises(CommandFailed, match=r"A failover would not work now|confirms writes too slowly"):
             asked.result()
     finally:
         passive.postgres_in_place().thaw()
