@@ -52,7 +52,7 @@ SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs'
 FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
 #: Tables that inherit from one that has no guard: a statement on that one fires no statement trigger of theirs.
 _HEIRS = b"SELECT inhrelid FROM pg_inherits WHERE inhparent <> ALL(%s::oid[])"
-_CHECKS_COMMITS = b"""SELECT FROM pg_trigger
+_CHECKS_COMMITS = b"""SELECT 1 FROM pg_trigger
 WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass AND tgname = 'at_commit' AND tgenabled IN ('O', 'A')"""
 _FOUND = b"""SELECT n.nspname::text, c.relname::text, t.tgname::text,
     CASE p.pronamespace WHEN to_regnamespace('hsmx_cluster') THEN p.proname::text ELSE '' END,
