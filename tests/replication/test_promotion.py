@@ -9,7 +9,7 @@ from functools import partial
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import commit_mode, promotion
+from flask_hsmx_cluster.replication import commit_mode, promotion, write_fence
 from flask_hsmx_cluster.replication.connections import connect
 from flask_hsmx_cluster.replication.names import FOLLOWING, SUBSCRIPTION
 
@@ -84,6 +84,25 @@ def test_the_slots_begin_where_the_term_began_although_the_promotion_did_not_wai
     assert promotion.settle(b.connection, b.scope, b.peer_id)
     behind = "SELECT slot_name FROM pg_replication_slots WHERE confirmed_flush_lsn < %s::pg_lsn"
     assert not b.connection.execute(behind.encode(), (fork.own_lsn,)).fetchall()
+
+
+def test_the_writes_of_a_term_that_was_never_settled_reach_the_peer(following: tuple[Side, Side]) -> None:
+    a, b = following
+    a.connection.execute("INSERT INTO t (v) VALUES ('first term')")
+    b.wait_for(a)
+    promotion.demote(a.connection, 5.0)
+    b.promote(2)
+    b.connection.execute("INSERT INTO t (v) VALUES ('short term')")
+    promotion.demote(b.connection, 5.0)
+    b.promote(4)
+    assert promotion.settle(b.connection, b.scope, b.peer_id)
+    a.follow(b)
+    a.wait_for(b)
+    assert rows(a, "SELECT v FROM t ORDER BY id") == [("first term",), ("short term",)]
+
+
+def test_an_intact_check_at_commit_is_left_alone(following: tuple[Side, Side]) -> None:
+    assert not write_fence.restore_commit_check(following[0].connection)
 
 
 def test_numbers_that_came_before_any_were_told_are_not_used_twice(following: tuple[Side, Side]) -> None:
