@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import shutil
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,9 +20,8 @@ from sample_app.firmware.models import db  # noqa: E402
 from sample_app.lab_page.bench import Refused  # noqa: E402
 from sample_app.lab_page.server import create_app as create_lab_page  # noqa: E402
 
+from ..chromium import CHROMIUM, chromium  # noqa: E402
 from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, files_tree, kept_row  # noqa: E402
-
-_CHROMIUM = shutil.which("chromium")
 
 
 @contextlib.contextmanager
@@ -43,14 +41,10 @@ def serving(app: Flask) -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Any]:
-    if _CHROMIUM is None:
+    if CHROMIUM is None:
         pytest.skip("chromium is not installed")
-    with playwright.sync_playwright() as runner:
-        browser = runner.chromium.launch(
-            executable_path=_CHROMIUM, args=["--no-sandbox", "--disable-gpu", "--disable-background-networking"]
-        )
+    with chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="session")

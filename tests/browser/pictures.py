@@ -6,17 +6,14 @@ The files are named ``STATE.PAGE.VIEW.png``. The sample firmware serves the page
 from __future__ import annotations
 
 import argparse
-import contextlib
-import shutil
 import tempfile
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
-from playwright.sync_api import sync_playwright
-
 from sample_app.firmware import create_app
 
+from ..chromium import chromium
 from ..web.fake_agent import FakeAgent
 from ..web.scenes import SCENES, pages
 from .conftest import serving
@@ -27,17 +24,6 @@ VIEWS: dict[str, dict[str, Any]] = {
     "dark": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "dark"},
     "phone": {"viewport": {"width": 390, "height": 844}, "color_scheme": "light"},
 }
-
-
-@contextlib.contextmanager
-def chromium(*arguments: str) -> Iterator[Any]:
-    with sync_playwright() as runner:
-        browser = runner.chromium.launch(
-            executable_path=shutil.which("chromium"),
-            args=["--no-sandbox", "--disable-gpu", "--disable-background-networking", *arguments],
-        )
-        yield browser
-        browser.close()
 
 
 def signed_in(browser: Any, address: str, **options: Any) -> Any:

@@ -1,0 +1,33 @@
+"""Starts Chromium with access to loopback only. It calls out by itself, and pages redirect to the lab's addresses."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import socket
+from collections.abc import Iterator
+from typing import Any
+
+CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
+
+
+@contextlib.contextmanager
+def chromium(*arguments: str) -> Iterator[Any]:
+    """Yield a browser behind a proxy that leads nowhere. Chromium uses no proxy for loopback."""
+    from playwright.sync_api import sync_playwright
+
+    with socket.socket() as dead_end, sync_playwright() as runner:
+        dead_end.bind(("127.0.0.1", 0))  # it never listens, so each connection is refused
+        confined = [
+            f"--proxy-server=127.0.0.1:{dead_end.getsockname()[1]}",
+            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+            "--disable-background-networking",
+            "--disable-quic",
+        ]
+        browser = runner.chromium.launch(
+            executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu", *confined, *arguments]
+        )
+        try:
+            yield browser
+        finally:
+            browser.close()
