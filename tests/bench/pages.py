@@ -73,7 +73,8 @@ class Relay(socketserver.ThreadingTCPServer):
 @contextlib.contextmanager
 def cluster() -> Iterator[tuple[Gateway, Relay, Any]]:
     """Yield the active gateway, the relay to it, and a browser that is signed in there."""
-    from ..browser.pictures import chromium, signed_in
+    from ..browser.pictures import signed_in
+    from ..chromium import chromium
 
     with Lab(app=APP, postgres=True) as lab, contextlib.closing(Machines(lab)) as machines:
         for gateway in lab.gateways:
