@@ -26,13 +26,14 @@ MAX_END_S = 1.0
 #: A position before every other one.
 NOWHERE = "0/0"
 # A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
-# A term that ended before it was settled leaves its subscriptions. If nothing has come from the peer since, the peer
+# A term that ended before it was settled leaves its subscriptions. If nothing was applied since, the peer
 # still lacks that term's writes, so the slots must not skip them.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
-SET term = %s, fork_lsn = reached.main, fork_bulk_lsn = reached.bulk, own_lsn = CASE
-    WHEN fork_lsn = reached.main AND fork_lsn > '0/0' AND fork_bulk_lsn = reached.bulk AND own_lsn IS NOT NULL
-    THEN own_lsn ELSE pg_current_wal_insert_lsn() END
-FROM (SELECT greatest(%s::pg_lsn, %s::pg_lsn) AS main, greatest(%s::pg_lsn, %s::pg_lsn) AS bulk) AS reached
+SET term = %s, fork_lsn = greatest(applied, reported), fork_bulk_lsn = greatest(bulk_applied, bulk_reported),
+    own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
+        AND own_lsn IS NOT NULL THEN own_lsn ELSE pg_current_wal_insert_lsn() END
+FROM (VALUES (%s::pg_lsn, %s::pg_lsn, %s::pg_lsn, %s::pg_lsn))
+    AS reached (applied, reported, bulk_applied, bulk_reported)
 WHERE term <> %s RETURNING own_lsn::text"""
 _REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
 #: By subscription: the applied position, and the position reported to the peer.
