@@ -14,6 +14,12 @@ def install(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
         Installation(gateway).begin(source)
+        if server := gateway.postgres:  # this version has prepared it, but 0.1.0 and 0.2.0 demand one more setting
+            with (server.data / "postgresql.conf").open("a") as conf:
+                conf.write("track_commit_timestamp = on\n")
+            if server.running():
+                server.stop()
+                server.start()
 
 
 def case(name: str) -> str:
