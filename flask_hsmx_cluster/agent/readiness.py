@@ -89,7 +89,7 @@ class ReadinessManager(Manager):
         now = boot_time_s()
         evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
         if snapshot["peer"] is not None:
-            evidence += self._own_evidence(snapshot, now)
+            evidence += self._own_evidence(now)
         if _is_heard(snapshot["peer"]):
             evidence += self._peer_evidence(snapshot["peer"], now)
         else:
@@ -162,13 +162,12 @@ class ReadinessManager(Manager):
         return {
             "role": snapshot["node"]["role"],
             "term": snapshot["node"]["term"],
-            "evidence": [dict(vars(line)) for line in self._own_evidence(snapshot, boot_time_s())],
+            "evidence": [dict(vars(line)) for line in self._own_evidence(boot_time_s())],
             "takeovers": self._cluster.store.takeovers.counts(),
         }
 
-    def _own_evidence(self, snapshot: Json, now: float) -> list[Evidence]:
-        proofs = [*snapshot.get("proofs", ()), *self._own_proofs()]
-        return [proof.evaluate(self._cluster.config.node_name, now) for proof in proofs]
+    def _own_evidence(self, now: float) -> list[Evidence]:
+        return [proof.evaluate(self._cluster.config.node_name, now) for proof in self._own_proofs()]
 
     def _peer_evidence(self, peer: Json, now: float) -> Sequence[Evidence]:
         subject = Sentence("Requests between the gateways")

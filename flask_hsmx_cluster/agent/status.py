@@ -46,7 +46,7 @@ class AgentStatus(Agent):
         for refusal, count in self._rpc.refused.items():
             counters[f"peer_refused_{refusal.value}"] = count
         status = {
-            **{key: value for key, value in snapshot.items() if key not in ("pair_proofs", "proofs")},
+            **{key: value for key, value in snapshot.items() if key != "pair_proofs"},
             "readiness": readiness.as_dict(),
             "active": self._active.status(snapshot["node"], snapshot["peer"]),
             "cluster": None if heads is None else self._cluster_status(heads),
