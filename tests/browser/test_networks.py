@@ -92,7 +92,6 @@ def looked_at(page: Any, name: str) -> None:
     for view, options in VIEWS.items():
         page.set_viewport_size(options["viewport"])
         page.emulate_media(color_scheme=options["color_scheme"])
-        page.evaluate("() => Promise.allSettled(document.getAnimations().map((one) => one.finished))")  # of colours
         assert not flaws(page), (name, view)
     page.set_viewport_size(VIEWS["desktop, light"]["viewport"])
 
