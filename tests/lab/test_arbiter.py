@@ -95,6 +95,7 @@ def test_cut_off_from_each_other_one_serves_and_is_followed_when_it_dies(lab: Ar
     assert "the arbiter allowed this gateway" in str(other.call("events", limit=20))
 
 
+@pytest.mark.thorough
 def test_while_it_is_away_nothing_moves_and_those_that_are_cut_off_decide_as_without_it(lab: ArbiterLab) -> None:
     before = [claims(gateway) for gateway in lab.gateways]
     lab.arbiter.kill()
@@ -109,6 +110,7 @@ def test_while_it_is_away_nothing_moves_and_those_that_are_cut_off_decide_as_wit
     assert within(5, lambda: sorted(roles(lab).values()) == ["active", "passive"]), seen(lab)
 
 
+@pytest.mark.thorough
 def test_where_it_is_required_the_one_that_it_does_not_hear_lets_go_first(lab: ArbiterLab) -> None:
     for gateway in (lab.b, lab.a):
         lab.arbiter.state_at(gateway, required=True)

@@ -8,6 +8,8 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 from sample_app.lab.namespace import Namespace, run
 from sample_app.lab.privileges import AGENT_UID, GROUP
@@ -56,6 +58,7 @@ def test_a_copy_of_the_disk_alone_stays_out(lab: Lab) -> None:
         assert wait_for_roles(lab) is lab.a
 
 
+@pytest.mark.thorough
 def test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=True) as copy:
         for each in (lab.b, copy):

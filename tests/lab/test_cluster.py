@@ -256,6 +256,7 @@ def test_sync_cable_then_backup_cable_move_nothing(lab: Lab) -> None:
     assert not [event for event in events_since(lab.b, before) if event["kind"] in ("active", "hold")]
 
 
+@pytest.mark.thorough
 def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: Lab) -> None:
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
@@ -266,7 +267,8 @@ def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: La
     assert within(1, lambda: len(holders(lab)) == 1)
 
 
-@pytest.mark.parametrize("others", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("others", [False, True])
 def test_dead_lan_with_carrier_up(lab: Lab, others: bool) -> None:
     """Rule 1: the active's port is moved to another network; heartbeats over sync are fine.
 
@@ -435,6 +437,7 @@ def test_two_that_boot_together_end_with_exactly_one(lab: Lab, watch: AddressWat
     assert len(holders(lab)) == 1
 
 
+@pytest.mark.thorough
 def test_alone_after_a_cold_boot(lab: Lab) -> None:
     for gateway in lab.gateways:
         lab.faults.power_off(gateway)

@@ -99,6 +99,7 @@ def test_disk_full_on_the_active(lab: Lab, active: Gateway) -> None:
     wait_until(lambda: "disk" not in alarms(active))
 
 
+@pytest.mark.thorough
 def test_disk_full_on_the_passive(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:
@@ -131,6 +132,7 @@ def test_the_data_takes_the_backup_link_while_the_sync_cable_is_out(lab: Lab, ac
     assert nothing_lost(writers, lab) is active
 
 
+@pytest.mark.thorough
 def test_a_launcher_that_pauses_for_an_hour_is_begun_anew(lab: Lab, active: Gateway) -> None:
     """What a wall clock that is set back by an hour does to PostgreSQL's launcher, done by the length of its pause."""
     passive = lab.other(active)
@@ -168,6 +170,7 @@ def links_used(active: Gateway) -> set[str]:
     return {address for (address,) in found}
 
 
+@pytest.mark.thorough
 def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:

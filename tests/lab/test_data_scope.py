@@ -15,7 +15,7 @@ from sample_app.lab import Gateway, Lab, Seller
 from .fields import fields
 from .hotel import hotel, in_order, needs_postgres, same, wait_until
 
-pytestmark = needs_postgres
+pytestmark = [needs_postgres, pytest.mark.thorough]
 
 #: What the manual says belongs to one gateway.
 ONE_MACHINES = {"language", "licence", "performance", "certificate", "firewall_rule", "backup_settings", "backup"}

@@ -13,7 +13,7 @@ from sample_app.lab.gateway import CommandFailed
 
 from .hotel import alarms, connect, hotel, in_order, needs_postgres, same, sell, wait_until
 
-pytestmark = needs_postgres
+pytestmark = [needs_postgres, pytest.mark.thorough]
 _SESSIONS = itertools.count()
 _ACCOUNT = """INSERT INTO accounting (session, interim, mac, received_bytes, sent_bytes, at)
 SELECT %s, n, '', 0, 0, now() FROM generate_series(1, %s::int) n"""
@@ -59,19 +59,14 @@ def accounted(gateway: Gateway) -> list[tuple[int]]:
     ("role", "statement"),
     [
         ("active", "ALTER PUBLICATION hsmx_cluster_bulk DROP TABLE accounting"),
-        *(
-            pytest.param(*change, marks=pytest.mark.thorough)
-            for change in (
-                ("active", "ALTER PUBLICATION hsmx_cluster SET (publish = 'update')"),
-                ("active", "DROP PUBLICATION hsmx_cluster"),
-                ("passive", "DROP PUBLICATION hsmx_cluster_bulk"),
-                ("passive", _DROP_SLOTS),
-                ("passive", "ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE"),
-                ("passive", "DROP SUBSCRIPTION hsmx_cluster_bulk"),
-                ("passive", "DROP SUBSCRIPTION hsmx_cluster"),
-                ("passive", "ALTER SUBSCRIPTION hsmx_cluster SET PUBLICATION hsmx_cluster_rows"),
-            )
-        ),
+        ("active", "ALTER PUBLICATION hsmx_cluster SET (publish = 'update')"),
+        ("active", "DROP PUBLICATION hsmx_cluster"),
+        ("passive", "DROP PUBLICATION hsmx_cluster_bulk"),
+        ("passive", _DROP_SLOTS),
+        ("passive", "ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE"),
+        ("passive", "DROP SUBSCRIPTION hsmx_cluster_bulk"),
+        ("passive", "DROP SUBSCRIPTION hsmx_cluster"),
+        ("passive", "ALTER SUBSCRIPTION hsmx_cluster SET PUBLICATION hsmx_cluster_rows"),
     ],
 )
 def test_a_change_to_a_stream_is_put_back_and_no_row_is_missing(
@@ -90,7 +85,6 @@ def test_a_change_to_a_stream_is_put_back_and_no_row_is_missing(
     wait_until(lambda: not alarms(active) | alarms(passive), lambda: f"{alarms(active)} {alarms(passive)}")
 
 
-@pytest.mark.thorough
 def test_a_lock_on_a_bulk_table_is_named_and_a_failover_waits_for_its_rows(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with connect(passive) as forgotten, forgotten.transaction():

@@ -22,6 +22,7 @@ from sample_app.lab_page.client import COLUMNS
 from sample_app.machines import APP, Machines
 
 
+@pytest.mark.thorough
 def test_the_tour_holds_and_prints_json_only() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],

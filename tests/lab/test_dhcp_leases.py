@@ -79,7 +79,8 @@ def leases_of(gateway: Gateway) -> str:
     return ""
 
 
-@pytest.mark.parametrize("server", ["kea", pytest.param("dnsmasq", marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("server", ["kea", "dnsmasq"])
 def test_a_lease_outlives_its_gateway(server: str) -> None:
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")

@@ -146,6 +146,7 @@ def closed(gateway: Gateway) -> list[str]:
     return [one["text"] for one in found["findings"] if one["key"] in ("port_closed", "ports_untried")]
 
 
+@pytest.mark.thorough
 @needs_postgres
 def test_a_pair_works_with_nothing_else_open(pair: Lab) -> None:
     active = in_order(pair)
@@ -174,6 +175,7 @@ def sells(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
     return True
 
 
+@pytest.mark.thorough
 @needs_postgres
 def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
     wait_for_roles(pair)
@@ -193,6 +195,7 @@ def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
     assert seen == {"a": expected, "b": expected}
 
 
+@pytest.mark.thorough
 @needs_postgres
 def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
     assert pair.a.call("firewall")["findings"] == []
@@ -209,6 +212,7 @@ def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
     assert "10.99.0.2, 10.98.0.2, 10.0.0.2" in found["remedy"]
 
 
+@pytest.mark.thorough
 @needs_postgres
 def test_our_own_table_comes_back_and_goes_with_the_cluster(pair: Lab) -> None:
     wait_for_roles(pair)

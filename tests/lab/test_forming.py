@@ -36,6 +36,7 @@ def test_settings_entered_on_either_are_in_force_on_both(lab: Lab) -> None:
     assert wait_for_roles(lab) is lab.a
 
 
+@pytest.mark.thorough
 def test_settings_reach_a_gateway_that_was_off(lab: Lab) -> None:
     lab.faults.power_off(lab.b)
     assert not edited(lab.a, boot_hold_s=3)["delivered"]

@@ -74,6 +74,7 @@ def changed(gateway: Gateway, do: str, undo: str) -> Iterator[None]:
             connection.execute(undo)
 
 
+@pytest.mark.thorough
 def test_what_does_not_fit_is_refused_and_what_fits_is_formed(lab: Lab) -> None:
     with changed(lab.a, "ALTER TABLE voucher RENAME TO gone", "ALTER TABLE gone RENAME TO voucher"):
         with pytest.raises(ChecksFailed, match="voucher does not exist"):

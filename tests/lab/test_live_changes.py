@@ -161,6 +161,7 @@ def test_links_change_their_addresses_and_the_data_goes_on_over_them(lab: Lab) -
             wait_until(lambda host=host: data_host(other) == host, lambda: data_host(other))  # type: ignore[misc]
 
 
+@pytest.mark.thorough
 def test_every_link_and_the_port_of_the_virtual_ip_at_once(lab: Lab) -> None:
     """Nothing overlaps but what is kept of the former ends."""
     active = in_order(lab)
@@ -170,6 +171,7 @@ def test_every_link_and_the_port_of_the_virtual_ip_at_once(lab: Lab) -> None:
         assert edit(lab.other(active), both(*AS_FORMED, virtual(VIP, VIP6)))["delivered"]
 
 
+@pytest.mark.thorough
 def test_a_gateway_that_was_off_takes_the_change_when_it_is_back(lab: Lab) -> None:
     """The active is killed meanwhile, too: what it knows of the former ends is on its disk."""
     active = in_order(lab)
@@ -207,6 +209,7 @@ def test_what_cannot_work_is_refused_and_changes_nothing(lab: Lab) -> None:
         assert lab.a.call("settings")["settings"] == lab.b.call("settings")["settings"]
 
 
+@pytest.mark.thorough
 def test_ports_are_renamed_and_the_settings_follow(lab: Lab) -> None:
     active = in_order(lab)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):

@@ -78,6 +78,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.thorough
 def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
     with (
         dropping(lab, "meta length > 1500", *BOTH_WAYS),

@@ -44,6 +44,7 @@ def kinds(gateway: Gateway) -> set[str]:
     return {event["kind"] for event in gateway.call("events", limit=100)["events"]}
 
 
+@pytest.mark.thorough
 def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) -> None:
     lab.faults.power_off(lab.b)
     wait_until(lambda: not synchronous(lab.a))

@@ -109,6 +109,7 @@ def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab
     in_order(lab)
 
 
+@pytest.mark.thorough
 def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_said(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
@@ -126,6 +127,7 @@ def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_sai
     assert in_order(lab) is passive, "the late one follows"
 
 
+@pytest.mark.thorough
 def test_guests_that_send_half_requests_do_not_keep_a_gateway_from_joining_again(lab: Lab) -> None:
     """More of them than the web app has threads, before the passive gateway needs its answers."""
     active = in_order(lab)
@@ -150,7 +152,8 @@ def told(gateway: Gateway) -> str:
     return ""
 
 
-@pytest.mark.parametrize("was", ["passive", pytest.param("active", marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("was", ["passive", "active"])
 def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joins_again(lab: Lab, was: str) -> None:
     """Whatever was written meanwhile is on it then, too, although its database still knows its former self."""
     active = in_order(lab)

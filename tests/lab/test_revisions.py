@@ -54,6 +54,7 @@ def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
     assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
 
 
+@pytest.mark.thorough
 def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)

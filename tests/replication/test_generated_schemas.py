@@ -1,6 +1,6 @@
 """Generated schemas go through a pair's life: form, write, part, write on both, join again in each way, compare.
 
-``HSMX_SCHEMAS=100:600`` tries these seeds.
+``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first eight are marked "thorough".
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from flask_hsmx_cluster.errors import DataConflict
 from flask_hsmx_cluster.replication import subscriptions
 from flask_hsmx_cluster.replication.quarantine import reapply
 from flask_hsmx_cluster.replication.table_checks import check_tables
+from tests.repeats import thorough_after
 
 from .conftest import Pair
 from .gateways import Gateway, wait_for
@@ -91,7 +92,7 @@ def make_again(both: Hosted, active: Gateway) -> int:
     return made
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", thorough_after(8, SEEDS))
 def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
     schema = Schema(seed)
     for server in (pair.a, pair.b):

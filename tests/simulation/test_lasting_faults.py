@@ -12,9 +12,9 @@ from flask_hsmx_cluster.decision.bounds import Site, bound
 from flask_hsmx_cluster.decision.evidence import LEARNED_S
 from flask_hsmx_cluster.decision.health import MOVE_WAIT_S
 from flask_hsmx_cluster.decision.model import NEVER, Timing
+from tests.repeats import thorough_after
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
-from .repeats import thorough_after
 from .test_restart_and_preference import formed
 from .world import World, active
 
@@ -40,7 +40,7 @@ ACQUAINTED_S = LEARNED_S + 5
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
-@pytest.mark.parametrize("seed", thorough_after(30, range(80)))
+@pytest.mark.parametrize("seed", thorough_after(10, range(80)))
 def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
     data, services = dice.random() < 0.5, dice.random() < 0.3

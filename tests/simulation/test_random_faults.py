@@ -6,8 +6,8 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import HandoverReason
+from tests.repeats import thorough_after
 
-from .repeats import thorough_after
 from .world import World, active
 
 #: Longest time on two gateways that a fault short of total isolation may cause, s.

@@ -9,6 +9,7 @@ import pytest
 
 from tests.bench.results import Results
 from tests.bench.simulation import measure
+from tests.repeats import thorough_after
 
 from . import __main__ as command_line
 from . import hours as hours_module
@@ -16,7 +17,6 @@ from .faults import KINDS, NEEDS_ARBITER, Fault
 from .hours import kept, one_seed, run_seeds, summary
 from .invariants import INVARIANTS, NAMES, Violation
 from .lease import SimulatedLease
-from .repeats import thorough_after
 from .run import Case, episodes, lossy, run
 from .shrink import shrink
 from .source import digest
@@ -27,7 +27,7 @@ CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
 SEEDS, MINUTES = range(1, 41), 10.0
 
 
-@pytest.mark.parametrize("seed", thorough_after(10, SEEDS))
+@pytest.mark.parametrize("seed", thorough_after(4, SEEDS))
 def test_nothing_breaks(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
     assert case.faults is not None and len(case.faults) >= MINUTES
@@ -36,18 +36,18 @@ def test_nothing_breaks(seed: int) -> None:
     assert outcome.seconds >= MINUTES * 60 and outcome.effects > 1000
 
 
+@pytest.mark.parametrize("seed", thorough_after(1, range(1001, 1004)))
 @pytest.mark.parametrize("heartbeat_ms", [200, 500, 1000])
-def test_nothing_breaks_with_slower_heartbeats(heartbeat_ms: int) -> None:
-    for seed in range(1001, 1004):
-        outcome = run(Case.of_seed(seed, MINUTES, heartbeat_ms))
-        assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
+def test_nothing_breaks_with_slower_heartbeats(heartbeat_ms: int, seed: int) -> None:
+    outcome = run(Case.of_seed(seed, MINUTES, heartbeat_ms))
+    assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
+@pytest.mark.parametrize("seed", thorough_after(1, range(1, 4)))
 @pytest.mark.parametrize("arbiter", ["asked", "required"])
-def test_nothing_breaks_with_an_arbiter(arbiter: str) -> None:
-    for seed in range(1, 4):
-        outcome = run(Case.of_seed(seed, MINUTES, 0, arbiter))
-        assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
+def test_nothing_breaks_with_an_arbiter(arbiter: str, seed: int) -> None:
+    outcome = run(Case.of_seed(seed, MINUTES, 0, arbiter))
+    assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
 def test_a_lossy_network_moves_nothing() -> None:

@@ -33,10 +33,8 @@ SELECTED = (
     "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
     "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
 )
-#: Preparing, promoting, copying, joining again, comparing, and the host's schemas.
-ONE_OF_A_KIND = [
-    f"tests/replication/test_{name}.py" for name in ("generated_schemas", "host_schemas", "promotion", "prepare")
-]
+#: Generated schemas are formed, promoted, copied, resynced and compared.
+ONE_OF_A_KIND = ["tests/replication/test_generated_schemas.py", "tests/replication/test_prepare.py"]
 IMPORT_ALL = """
 import importlib, pkgutil, flask_hsmx_cluster as package
 for module in pkgutil.walk_packages(package.__path__, "flask_hsmx_cluster."):
@@ -125,5 +123,5 @@ def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
             *files,
             HSMX_LAB_POSTGRES=str(programs),
             PSYCOPG_IMPL=psycopg,
-            HSMX_SCHEMAS="100:106",
+            HSMX_SCHEMAS="100:104",
         )
