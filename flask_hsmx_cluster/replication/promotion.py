@@ -62,10 +62,12 @@ AND datname = current_database() AND pid <> pg_backend_pid() AND application_nam
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
 RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
-#: The position that the peer has reached, by slot. With asynchronous commits it applies first and flushes later.
+#: By slot: the position that the peer has confirmed, and the one that it has applied. With asynchronous commits it
+#: applies first and flushes later.
 #: The statement has no parameters, so PostgreSQL plans it only once.
 _CONFIRMED = b"""SELECT slot_name::text, coalesce(CASE WHEN current_setting('synchronous_standby_names') = ''
-    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint
+    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint,
+    coalesce(r.write_lsn - '0/0', 0)::bigint
 FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid"""
 #: Connections whose catalog caches are ready for a promotion.
 _warm: WeakSet[Connection] = WeakSet()
@@ -240,17 +242,27 @@ def warm_up_handover(connection: Connection) -> None:
         connection.execute(statement, prepare=True)
 
 
-def confirmed(connection: Connection, slot: str, timeout_s: float) -> bool:
-    """Wait until the peer has everything that was written here; False if not in that time."""
+def confirmed(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
+    """Wait until the peer has everything that was written here; False if not in that time.
+
+    :param bulk_slot: also wait until the peer has applied this stream.
+    """
     # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
     # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + timeout_s
-    while dict[str, int](connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
+    while not _has_passed(connection, position, slot, bulk_slot):
         if time.monotonic() > deadline:
             return False
         time.sleep(LOOK_INTERVAL_S)
     return True
+
+
+def _has_passed(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
+    rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
+    confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
+    applying = {name for name, _, applied_lsn in rows if applied_lsn > position}
+    return slot in confirming and (bulk_slot is None or bulk_slot in applying)
 
 
 def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:

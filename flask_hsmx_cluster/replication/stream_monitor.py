@@ -7,7 +7,6 @@ or is frozen proves nothing. Each renewal of the write lease moves the position,
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from typing import Final
 
@@ -15,14 +14,11 @@ from ..errors import Finding
 from ..linux.clock import boot_time_s
 from . import publication_checks, subscriptions
 from .config import ReplicatorConfig
-from .connections import Connection, fetch_one
-from .names import SUBSCRIPTION_BULK
+from .connections import Connection
 from .stream_health import Delivery, StreamReport
 
 #: How often the published tables and other people's publications are checked, s.
 CATALOG_INTERVAL_S: Final = 5.0
-#: Polling interval while a failover waits for the bulk stream, s.
-POLL_INTERVAL_S: Final = 0.001
 #: Positions that are remembered. A stream that is further behind counts as not moving.
 MAX_POSITIONS: Final = 60
 #: The flushed position. For each named slot that is usable: what it has confirmed, and what its reader has reported.
@@ -33,10 +29,6 @@ FROM (SELECT) AS always
 LEFT JOIN pg_get_replication_slots() s ON s.slot_name = ANY(%s) AND s.wal_status <> 'lost'
     AND s.confirmed_flush_lsn IS NOT NULL
 LEFT JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid
-"""
-_REPORTED: Final = b"""
-SELECT (r.write_lsn - '0/0')::bigint FROM pg_get_replication_slots() s
-JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid WHERE s.slot_name = %s AND r.write_lsn IS NOT NULL
 """
 
 
@@ -85,20 +77,3 @@ class StreamMonitor:
     def lag_bytes(self) -> int:
         """The lag of the stream that was furthest behind at the last poll."""
         return max((delivery.lag_bytes for delivery in self._deliveries), default=0)
-
-
-def insert_position(connection: Connection) -> int:
-    """Return the WAL position after everything that was written so far."""
-    return int(fetch_one(connection, "SELECT pg_current_wal_insert_lsn() - '0/0'"))
-
-
-def wait_for_bulk(connection: Connection, peer_id: str, position: int, deadline: float) -> bool:
-    """Wait until the peer has applied the bulk stream up to a flushed position; False after the monotonic deadline."""
-    slot = subscriptions.slot_of(SUBSCRIPTION_BULK, peer_id)
-    while True:
-        row = connection.execute(_REPORTED, (slot,), prepare=True).fetchone()
-        if row is not None and row[0] >= position:
-            return True
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)

@@ -21,7 +21,6 @@ from . import (
     follow,
     promotion,
     schema,
-    stream_monitor,
     subscriptions,
     table_checks,
     timelines,
@@ -34,7 +33,7 @@ from .commit_mode import FlushControl, FollowerMonitor
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
 from .follow import Following, Other
-from .names import FOLLOWING, SCHEMA, SUBSCRIPTION
+from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import bring_up_to_date, renew_secrets
 from .quarantine import archived_copies
 from .quarantine import store as quarantine_store
@@ -42,6 +41,7 @@ from .quarantine.view import QuarantineView
 from .requirements import not_listening, survey
 from .scope import Scope, mirror_trigger_sql
 from .sequences import Sequences
+from .stream_monitor import StreamMonitor
 from .subscriptions import ApplyStalls, Launcher
 from .task import explained
 from .verify_task import Mode, Verifying
@@ -80,7 +80,7 @@ class Replicator:
         self.commits = CommitControl(self._open)
         self.audit = ServerAudit(self._open, self._open_peer_as_follower)
         self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
-        self.outgoing = stream_monitor.StreamMonitor()
+        self.outgoing = StreamMonitor()
         self.verifying = Verifying()
         self._flush_control = FlushControl(
             self._open,
@@ -372,13 +372,11 @@ class Replicator:
         }
 
     def _confirmed(self, patience_s: float, bulk: bool) -> bool:
-        connection, peer_id = self.connection(), self.setup.peer_id
-        deadline = time.monotonic() + patience_s
-        bulk = bulk and subscriptions.has_bulk(self.setup.scope)
-        position = stream_monitor.insert_position(connection) if bulk else 0
-        if not promotion.confirmed(connection, subscriptions.slot_of(SUBSCRIPTION, peer_id), patience_s):
-            return False
-        return not bulk or stream_monitor.wait_for_bulk(connection, peer_id, position, deadline)
+        slot = subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id)
+        bulk_slot = None
+        if bulk and subscriptions.has_bulk(self.setup.scope):
+            bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, self.setup.peer_id)
+        return promotion.confirmed(self.connection(), slot, patience_s, bulk_slot)
 
     def demote(self) -> dict[str, Any]:
         """Fence writes to shared data."""

@@ -12,7 +12,6 @@ from flask_hsmx_cluster.replication import (
     promotion,
     publication_checks,
     schema,
-    stream_monitor,
     subscriptions,
 )
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
@@ -87,6 +86,8 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(bot
     peer = PeerDatabase(both.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     setup = ReplicatorConfig(both.a.server.dsn, both.a.id, peer, both.scope)
     monitor = StreamMonitor()
+    slot = subscriptions.slot_of(SUBSCRIPTION, both.b.id)
+    bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, both.b.id)
 
     def delivered_since(moment: float) -> set[str]:
         deliveries = monitor.poll(both.a.connection, setup, writable=True).deliveries
@@ -96,15 +97,14 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(bot
         forgotten.execute("CREATE INDEX ON log (id)")
         both.app(both.a, "INSERT INTO log VALUES (1)")
         written_at = time.clock_gettime(time.CLOCK_BOOTTIME)
-        position = stream_monitor.insert_position(both.a.connection)
         both.app(both.a, "INSERT INTO voucher VALUES ('new')")
         blockers = {SUBSCRIPTION: None, SUBSCRIPTION_BULK: forgotten.info.backend_pid}
         wait_for(lambda: {each.name: each.blocked_by for each in subscriptions.streams(both.b.connection)} == blockers)
         wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
         assert monitor.lag_bytes > 0
-        assert not stream_monitor.wait_for_bulk(both.a.connection, both.b.id, position, time.monotonic() + 0.05)
-    assert stream_monitor.wait_for_bulk(both.a.connection, both.b.id, position, time.monotonic() + 30)
+        assert not promotion.confirmed(both.a.connection, slot, 0.05, bulk_slot)
+    assert promotion.confirmed(both.a.connection, slot, 30, bulk_slot)
     assert both.b.execute("SELECT id FROM log") == [(1,)]
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
