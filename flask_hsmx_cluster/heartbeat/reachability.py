@@ -14,6 +14,7 @@ from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
 from ..decision.tables import MAX_QUESTIONS
 from ..linux.address_lease import SharedAddress, SharedRoute
+from ..linux.diversions import may_divert
 from ..linux.netlink import KernelAddress, family_of
 from ..linux.ping import EchoRequest, EchoSocket
 from ..linux.ports import forwards
@@ -245,9 +246,8 @@ class Routing:
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
-                fault = fault or PortFault(
-                    address.port, text, _how_to_find(f"{guest} from {address.interface.ip}"), certain
-                )
+                remedy = _how_to_find(f"{guest} from {address.interface.ip}")
+                fault = fault or PortFault(address.port, text, remedy, certain, _diversion_end(runtime, address, guest))
         return fault
 
     def _shared_route(self, route: SharedRoute, targets: Samples, runtime: NodeRuntime) -> PortFault | None:
@@ -272,6 +272,16 @@ class Routing:
                 self._ports[route.index], text, _how_to_find(str(target)), certain=not found.device
             )
         return fault
+
+
+def _diversion_end(
+    runtime: NodeRuntime, address: SharedAddress, guest: IPv4Address | IPv6Address
+) -> Callable[[], bool]:
+    """Return the test that the rules and routes are gone that could explain why replies miss a guest."""
+    prefixlen = (address.network or address.interface.network).prefixlen
+    is_suspect = partial(may_divert, runtime.requests, address.interface.ip, guest, prefixlen, address.index)
+    had_suspect = is_suspect()
+    return lambda: had_suspect and not is_suspect()
 
 
 def _forwarder(address: SharedAddress) -> tuple[str, int]:

@@ -377,6 +377,10 @@ class Machine:
     def route_to(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
         return SimpleNamespace(device=DEVICE if ip_address(address) in GUESTS and self.routed() else 0, local=False)
 
+    def query(self, kind: int, request: bytes, dump: bool = False) -> list[memoryview]:
+        """Answer a dump of routing rules or routes. Nobody adds one here."""
+        return []
+
     def addresses(self) -> list[KernelAddress]:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []
         return own + ([KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds() else [])

@@ -30,6 +30,7 @@ class Gateway:
         runtime.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
         runtime.requests.route_to = lambda to, source=b"": self.route(to) if to[0] == 10 else self.default
         self.default = KernelRoute(9)
+        self.diverted = False
         runtime.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
         self.answering, self.forwards, self.asked = True, True, []
@@ -56,6 +57,7 @@ class Gateway:
 def gateway(monkeypatch):
     gateway = Gateway()
     monkeypatch.setattr(reachability, "forwards", lambda port, version: gateway.forwards)
+    monkeypatch.setattr(reachability, "may_divert", lambda *question: gateway.diverted)
     return gateway
 
 
@@ -118,6 +120,18 @@ def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
     assert not gateway.tick(1)
     assert said in gateway.tick(1)
     assert gateway.core.health.causes == ({Cause(CauseKind.UNREACHABLE)} if said else set())
+
+
+@pytest.mark.parametrize("cause_was_seen", [True, False])
+def test_a_passive_gateway_forgets_a_wrong_route_once_its_cause_is_gone(gateway, cause_was_seen):
+    gateway.be(Role.ACTIVE)
+    gateway.route = lambda guest: KernelRoute(7)
+    gateway.diverted = cause_was_seen
+    gateway.tick(2)
+    gateway.be(Role.PASSIVE, holds=True)
+    assert "Found while this gateway was active" in gateway.tick(2)
+    gateway.diverted = False
+    assert bool(gateway.tick(2)) != cause_was_seen
 
 
 def test_a_second_port_in_the_same_network_moves_nothing(gateway):
