@@ -171,7 +171,7 @@ def run(config: AgentConfig) -> None:
 
     def follow_role() -> None:
         jobs.soon(SET_UP)  # an active gateway must stop pulling files
-        jobs.soon(NETWORKS_JOB)
+        service.notice_role()
 
     for role in ("active", "passive"):
         writer.when(role, follow_role)

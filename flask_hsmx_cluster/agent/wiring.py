@@ -246,6 +246,10 @@ class Agent(ABC):
             for job in (PREFERRED_JOB, PPPOE_JOB, SET_UP_JOB, LOOK_JOB):
                 self._soon(job)
 
+    def notice_role(self) -> None:
+        """Take note that this gateway has become active or passive."""
+        self._networks.notice_role()
+
     def step_aside(self) -> None:
         """Release everything and stay out: heartbeats show that this gateway was replaced."""
         self._cluster.step_aside()

@@ -78,12 +78,20 @@ class NetworksManager(Manager):
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._period_s, self.check)}
 
+    def notice_role(self) -> None:
+        """Check at once if anything depends on the role. Otherwise a check would only slow the takeover down."""
+        if self._proxy_guard.needed or self._has_virtual_mac():
+            self._soon(JOB)
+
+    def _has_virtual_mac(self) -> bool:
+        return any(part.port.virtual_mac for part in self._sysctls)
+
     def _period_s(self) -> float:
         return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
 
     def _is_settling(self) -> bool:
         """Return whether a takeover is so recent that a virtual MAC may still come to need steering."""
-        return boot_time_s() < self._settled_at and any(part.port.virtual_mac for part in self._sysctls)
+        return boot_time_s() < self._settled_at and self._has_virtual_mac()
 
     def proofs(self) -> Iterator[Proof]:
         settings = self._applied_settings()
