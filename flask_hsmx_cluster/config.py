@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import logging
 import re
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from difflib import get_close_matches
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
@@ -28,6 +30,11 @@ FirmwareVersion = str | Callable[[], str]
 _SOCKET_PATH_MAX = 107
 
 _LOG_LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
+_PREFIX = "HSMX_CLUSTER_"
+#: Variables that the agent sets for its child processes. An app may copy its environment into its configuration.
+_AGENT_VARIABLES = {_PREFIX + name for name in ("STEP", "ROLE", "REASON", "TERM", "RUNS_FOR", "HOOKS_FD", "CONFIG_FD")}
+
+log = logging.getLogger(__name__)
 
 
 class ConfigVars:
@@ -159,6 +166,7 @@ class Config:
         :param register_blueprint: whether the extension registers its blueprint itself.
         :raises ConfigError: names the key at fault.
         """
+        _warn_of_unknown_keys(values)
         state_dir = _directory(values)
         http_port = _network_port(values, ConfigVars.HTTP_PORT, 80)
         return cls(
@@ -206,6 +214,27 @@ class Config:
                 f"cannot be had: {type(error).__name__}: {error!s:.200}.",
                 "The agent's user must be able to read it, too.",
             ) from error
+
+
+def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
+    """Log each key that is meant for the extension but has no effect. It is no error: it may be a later version's."""
+    known = [key for name, key in vars(ConfigVars).items() if name.isupper()]
+    for key in values:
+        if not isinstance(key, str) or key in known or key in _AGENT_VARIABLES:
+            continue
+        if (name := _without_prefix(key)) is not None:
+            near = get_close_matches(name, [known_key.removeprefix(_PREFIX) for known_key in known], n=1)
+            hint = f"Did you mean {_PREFIX}{near[0]}?" if near else "Correct or remove it."
+            log.warning("%s is not a configuration key, and has no effect. %s", key, hint)
+
+
+def _without_prefix(key: str) -> str | None:
+    """Return what follows ``HSMX_CLUSTER_`` or a misspelling of it; None for any other key."""
+    words = re.split("[_-]", key.upper())
+    for count in (1, 2):
+        if len(words) > count and get_close_matches("".join(words[:count]), ["HSMXCLUSTER"], cutoff=0.85):
+            return "_".join(words[count:])
+    return None
 
 
 def _refuse(key: str, problem: str, remedy: str) -> ConfigError:
@@ -299,6 +328,21 @@ def _yes_or_no(values: Mapping[str, Any], key: str, default: bool) -> bool:
     return word
 
 
+def _list(values: Mapping[str, Any], key: str) -> object:
+    """Return a list that may be a text: JSON, or items with commas or spaces between. The caller checks the items."""
+    given = values.get(key) or ()
+    if not isinstance(given, str):
+        return given
+    if not given.lstrip().startswith("["):
+        return given.replace(",", " ").split()
+    try:
+        return json.loads(given)
+    except (ValueError, RecursionError):
+        raise _refuse(
+            key, f"is not valid JSON: {given!r:.60}.", "Put texts in double quotes, and close the list."
+        ) from None
+
+
 def _conntrack(values: Mapping[str, Any]) -> str:
     """Return conntrackd's path, or its bare name if it is to be searched for; empty if disabled."""
     key = ConfigVars.CONNTRACK
@@ -338,8 +382,7 @@ def _https(values: Mapping[str, Any]) -> str:
 
 def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     key = ConfigVars.ARBITER
-    given = values.get(key) or ()
-    endpoints = given.replace(",", " ").split() if isinstance(given, str) else given
+    endpoints = _list(values, key)
     files = (ConfigVars.ARBITER_CA, ConfigVars.ARBITER_CERTIFICATE, ConfigVars.ARBITER_KEY)
     required = _yes_or_no(values, ConfigVars.ARBITER_REQUIRED, False)
     if not endpoints:
@@ -350,7 +393,7 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
         raise _refuse(
             key,
-            f"must be a list of at most {MOST_ENDPOINTS}, not {given!r:.60}.",
+            f"must be a list of at most {MOST_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
         )
     for endpoint in endpoints:
@@ -371,9 +414,7 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
 
 def _uids(values: Mapping[str, Any]) -> tuple[int, ...]:
     key = ConfigVars.ALLOWED_UIDS
-    given = values.get(key) or ()
-    if isinstance(given, str):
-        given = [item for item in given.replace(",", " ").split() if item]
+    given = _list(values, key)
     if isinstance(given, int):
         given = [given]
     if not isinstance(given, Iterable):
