@@ -1,4 +1,4 @@
-"""Settings that a person wrote as JSON: normalises addresses and times, and refuses misspelt keys.
+"""Settings that a person wrote as JSON: normalises addresses and times, and sorts out unknown keys.
 
 :func:`.model.from_dict` stays strict, because it also reads what is signed and what the other gateway sends.
 Values that it accepts are not changed here, and values of the wrong shape are left for it to refuse.
@@ -6,11 +6,12 @@ Values that it accepts are not changed here, and values of the wrong shape are l
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import is_dataclass
-from difflib import get_close_matches
-from functools import cache
+from difflib import SequenceMatcher
+from functools import cache, lru_cache
 from ipaddress import ip_address, ip_interface, ip_network
 from itertools import islice
 from typing import Any, get_args, get_origin, get_type_hints
@@ -31,8 +32,15 @@ _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] =
 }
 #: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
 _SHARED = ("settings.virtual_ips.*", "settings.networks.*", "settings.aliases.*", "settings.routes.*")
-#: Unknown keys reported at once: the same mistake may be in each row of a long list.
+#: Misspelt keys reported at once: the same mistake may be in each row of a long list.
 MAX_NAMED = 10
+#: Ignored keys that an answer lists.
+MAX_IGNORED = 100
+#: A longer key resembles no field.
+MAX_KEY_LENGTH = 60
+_SHORT_WORD = 4
+_TIME_UNITS = ("ms", "s", "sec", "secs", "seconds", "min", "mins", "minutes", "h", "hours")
+_ROW_NUMBER = re.compile(r"\.[0-9]{1,9}(?=\.|$)")
 _fields = cache(get_type_hints)
 
 
@@ -118,38 +126,69 @@ def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, 
                 yield holder, key, f"{above}{key}"
 
 
-def refuse_unknown_keys(data: object, kind: Any, name: str) -> None:
-    """Refuse keys, at any depth, that the dataclasses lack. Values are not checked.
-
-    An unnoticed ``alias`` for ``aliases`` would delete all aliases. Stored settings and the peer's skip this check.
+def drop_own_keys(data: object, kind: Any, name: str) -> list[str]:
+    """Remove a program's own keys, at any depth, and return their paths. Values are not checked.
 
     :param kind: the data's type, such as ``Settings``.
     :param name: the data's key in the request.
-    :raises ChecksFailed: names the keys that do not exist.
+    :raises ChecksFailed: names the keys that are misspelt. An ignored ``alias`` would delete all ``aliases``.
     """
-    if findings := list(islice(_unknown_keys(data, kind, name), MAX_NAMED)):
+    findings: list[Finding] = []
+    dropped: dict[str, None] = {}
+    for holder, known, path in _records(data, kind, name):
+        for key in [key for key in holder if key not in known]:
+            if meant := next((field for field in known if _is_misspelt(key, field, holder)), None):
+                text = Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path)
+                findings.append(Finding("malformed", text, Sentence("Did you mean %(near)s?", near=repr(meant))))
+                if len(findings) == MAX_NAMED:
+                    raise ChecksFailed(findings)
+            else:
+                dropped[f"{_ROW_NUMBER.sub('.*', path)}.{key:.60}"] = None
+                del holder[key]
+    if findings:
         raise ChecksFailed(findings)
+    return list(islice(dropped, MAX_IGNORED))
 
 
-def _unknown_keys(data: object, kind: Any, path: str) -> Iterator[Finding]:
+def _records(data: object, kind: Any, path: str) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
+    """Yield each object that stands for a dataclass, with the names of its fields and its path."""
     if isinstance(data, list) and get_origin(kind) is tuple:
         for number, row in enumerate(data):
-            yield from _unknown_keys(row, get_args(kind)[0], f"{path}.{number}")
+            yield from _records(row, get_args(kind)[0], f"{path}.{number}")
     elif isinstance(data, dict) and get_origin(kind) is Mapping:
         for key, value in data.items():
-            yield from _unknown_keys(value, get_args(kind)[1], f"{path}.{key:.60}")
+            yield from _records(value, get_args(kind)[1], f"{path}.{key:.60}")
     elif isinstance(data, dict) and isinstance(kind, type) and is_dataclass(kind):
         known = _fields(kind)
-        for key, value in data.items():
-            if key in known:
-                yield from _unknown_keys(value, known[key], f"{path}.{key}")
-            else:
-                near = get_close_matches(key[:60].lower(), known, n=1)
-                remedy = (
-                    Sentence("Did you mean %(near)s?", near=repr(near[0]))
-                    if near
-                    else Sentence("Known: %(known)s.", known=", ".join(known))
-                )
-                yield Finding(
-                    "malformed", Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path), remedy
-                )
+        yield data, known, path
+        for key, hint in known.items():
+            yield from _records(data.get(key), hint, f"{path}.{key}")
+
+
+def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
+    """Return whether an unknown key is a near miss of a field. More counts as one if the field itself is missing."""
+    if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # _name and $schema are marked as a program's own
+        return False
+    missing = field not in holder
+    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):  # ip_aliases
+        return True
+    typed = _stem(key)
+    wanted = _stem(field)
+    if abs(len(typed) - len(wanted)) > 1:
+        return False
+    if sorted(typed) == sorted(wanted):
+        return True
+    matcher = SequenceMatcher(None, typed, wanted)
+    wrong_letters = max(len(typed), len(wanted)) - sum(block.size for block in matcher.get_matching_blocks())
+    if len(wanted) <= _SHORT_WORD:  # one letter makes another word: notes and nodes, sort and port
+        return wrong_letters == 1 and (missing or len(typed) != len(wanted))
+    return wrong_letters <= (2 if missing and len(wanted) > 2 * _SHORT_WORD else 1)
+
+
+@lru_cache(maxsize=256)
+def _stem(key: str) -> str:
+    """Return a key without case, separators, unit of time and plural."""
+    words = re.split("[ _-]+", re.sub("(?<=[a-z])(?=[A-Z])", "_", key).lower())
+    if len(words) > 1 and words[-1] in _TIME_UNITS:
+        words.pop()
+    return re.sub("(?<=...)s+(es)?$", "", "".join(words))

@@ -1,7 +1,8 @@
 """The REST API: the agent's verbs as JSON, under the same permissions as the pages.
 
 A request that changes something must be JSON and carry the header ``X-HSMX-Cluster`` (any value) or a CSRF
-token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight.
+token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight. A host that
+switches tokens off is spared both, except for a request from another site.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from ..settings import model as settings
 from ..settings import rest_input
 from ..verbs import ADMINISTER, BOOLEAN, CONFIRM_TIME, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
 from .access import needs
+from .csrf import needs_token
 from .host_compatibility import complete_body
 from .page import call, json_error
 
@@ -106,7 +108,10 @@ def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], R
                 403,
             )
         try:
-            return jsonify(handle(**_arguments(verb.arguments)))
+            arguments = _arguments(verb.arguments)
+            ignored_keys = _check_settings(arguments)
+            answer = handle(**arguments)
+            return jsonify({**answer, "ignored_keys": ignored_keys} if ignored_keys else answer)
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
         except RequestEntityTooLarge:
@@ -128,7 +133,7 @@ class _Malformed(RequestRefused):
 def _passes_csrf_check() -> bool:
     if not request.is_json:
         return False
-    if "X-HSMX-Cluster" in request.headers:
+    if "X-HSMX-Cluster" in request.headers or not needs_token():
         return True
     if not current_app.secret_key:  # no session, so no token
         return False
@@ -166,12 +171,16 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
             raise _Malformed(
                 Sentence("The argument %(name)s must be a %(kind)s.", name=repr(name), kind=known[name].kind.__name__)
             )
-    if "ends" in body:
-        rest_input.refuse_unknown_keys(body["ends"], Mapping[str, settings.LinkEnd], "ends")
-    if "settings" in body:
-        rest_input.refuse_unknown_keys(body["settings"], settings.Settings, "settings")
-        settings.from_dict(body["settings"])
     return body
+
+
+def _check_settings(arguments: dict[str, Any]) -> list[str]:
+    """Check the arguments that hold settings. Remove a program's own keys from them, and return their paths."""
+    ignored_keys = rest_input.drop_own_keys(arguments.get("ends"), Mapping[str, settings.LinkEnd], "ends")
+    if "settings" in arguments:
+        ignored_keys += rest_input.drop_own_keys(arguments["settings"], settings.Settings, "settings")
+        settings.from_dict(arguments["settings"])
+    return ignored_keys
 
 
 def check_query() -> Response | None:

@@ -21,6 +21,7 @@ from ..sentence import Sentence
 from ..settings import fields, parsing
 from ..settings import model as settings
 from ..translate import gettext as _
+from .csrf import needs_token
 from .form_fields import ChoiceField, PortField, Ports, check_stale_wait, clean, number, parsed_by, required, trimmed
 
 LINK_KINDS = ("sync", "backup", "service")
@@ -99,16 +100,16 @@ class BaseForm(FlaskForm):
     """Base of all forms. Hidden fields have no id, because a page has several forms."""
 
     class Meta(FlaskForm.Meta):
-        """Always requires a CSRF token. Never reads a JSON body, because the fields expect strings."""
+        """Protects against other sites whatever the host's setting is. Never reads JSON: the fields expect strings."""
 
         @property
         def csrf(self) -> bool:
-            # A host that switches tokens off means its own forms, or its tests.
-            if current_app.testing and not current_app.config.get("WTF_CSRF_ENABLED", True):
+            if current_app.testing and not needs_token():
                 return False
             if not self.csrf_secret:  # no ClusterError: its page has forms, too
                 abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
-            return True
+            # Pages always carry a token: behind a proxy that rewrites Host, their own posts look cross-site.
+            return request.method != "POST" or needs_token()
 
         def wrap_formdata(self, form: Form, formdata: Any) -> Any:
             return request.form if request.is_json else super().wrap_formdata(form, formdata)

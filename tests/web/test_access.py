@@ -89,6 +89,42 @@ def test_the_forms_own_token_is_enough(make_app: Any, formed: FakeAgent) -> None
     assert ("failover", {}) in formed.calls
 
 
+@pytest.mark.parametrize("testing", [False, True])
+@pytest.mark.parametrize(
+    ("headers", "taken"),
+    [
+        ({}, True),
+        ({"Origin": "http://localhost"}, True),
+        ({"Referer": "http://localhost/network/cluster/"}, True),
+        ({"Sec-Fetch-Site": "same-origin", "Origin": "https://name.before.the.proxy"}, True),
+        ({"Sec-Fetch-Site": "cross-site"}, False),
+        ({"Sec-Fetch-Site": "same-site", "Origin": "http://localhost"}, False),
+        ({"Origin": "http://other.example"}, False),
+        ({"Origin": "http://localhost:8080"}, False),
+        ({"Origin": "null", "Referer": "http://localhost/"}, False),
+        ({"Origin": "http://["}, False),
+        ({"Referer": "http://localhost.other.example/"}, False),
+    ],
+    ids=str,
+)
+def test_without_tokens_only_a_post_from_another_site_is_refused(
+    make_app: Any, formed: FakeAgent, testing: bool, headers: dict[str, str], taken: bool
+) -> None:
+    client = make_app(TESTING=testing, WTF_CSRF_ENABLED=False).test_client()
+    assert client.post(PREFIX + "/api/maintenance", json={"on": False}, headers=headers).status_code == (
+        200 if taken else 403
+    )
+    assert client.post(PREFIX + "/failover", headers=headers).status_code == (303 if taken else 409)
+    assert (("failover", {}) in formed.calls) == taken
+
+
+def test_without_tokens_a_page_works_behind_a_proxy_that_rewrites_host(make_app: Any, formed: FakeAgent) -> None:
+    client = make_app(TESTING=False, WTF_CSRF_ENABLED=False).test_client()
+    token = client.get(PREFIX + "/failover").text.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
+    answer = client.post(PREFIX + "/failover", data={"csrf_token": token}, headers={"Origin": "http://10.0.0.100"})
+    assert answer.status_code == 303
+
+
 def test_beside_a_host_wide_csrf_protection(make_app: Any, formed: FakeAgent) -> None:
     app = make_app()
     CSRFProtect(app)

@@ -1,4 +1,4 @@
-"""A misspelt key is refused by name, wherever in the arguments it is."""
+"""A misspelt key is refused by name, and a program's own key is ignored, wherever in the arguments it is."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.settings.model import Settings, to_dict
-from flask_hsmx_cluster.settings.rest_input import refuse_unknown_keys
+from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_own_keys
 
 from ..upgrade.surface import examples
 from .fake_agent import FakeAgent, cluster_settings
@@ -19,7 +19,13 @@ from .test_api import post
     [
         ({"alias": []}, "'alias' in settings.", "'aliases'?"),
         ({"advanced": {"hearbeat_ms": 200}}, "'hearbeat_ms' in settings.advanced.", "'heartbeat_ms'?"),
-        ({"routes": [{}, {"gateway": ""}]}, "'gateway' in settings.routes.1.", "destination, via, port."),
+        ({"routes": [{}, {"vai": ""}]}, "'vai' in settings.routes.1.", "'via'?"),
+        ({"routes": [{"pory": ""}]}, "'pory' in settings.routes.0.", "'port'?"),
+        ({"virtualIPs": []}, "'virtualIPs' in settings.", "'virtual_ips'?"),
+        ({"static_routes": []}, "'static_routes' in settings.", "'routes'?"),
+        ({"advanced": {"lease_s": 2, "lease": 3}}, "'lease' in settings.advanced.", "'lease_s'?"),
+        ({"advanced": {"heartbeat_s": 1}}, "'heartbeat_s' in settings.advanced.", "'heartbeat_ms'?"),
+        ({"advanced": {"prefered": ""}}, "'prefered' in settings.advanced.", "'preferred'?"),
         ({"links": [{"ends": {"a": {"PORT": ""}}}]}, "'PORT' in settings.links.0.ends.a.", "'port'?"),
         ({"pppoe": [{"pasword": "s3cret"}]}, "'pasword' in settings.pppoe.0.", "'password'?"),
         ({"notify": [{"recipient": []}]}, "'recipient' in settings.notify.0.", "'recipients'?"),
@@ -40,4 +46,41 @@ def test_in_the_ends_of_who_joins(client: Any, agent: FakeAgent) -> None:
 
 def test_all_that_is_shown_can_be_sent_back() -> None:
     for settings in examples().values():
-        refuse_unknown_keys(to_dict(settings), Settings, "settings")
+        assert drop_own_keys(to_dict(settings), Settings, "settings") == []
+
+
+OWN_KEYS = (
+    "comment description id site owner label tags host sort address_id updated_at managed_by revision "
+    "version meta _aliases $schema x-hotel"
+)
+
+
+@pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
+def test_an_own_key_is_dropped_at_every_depth(key: str) -> None:
+    for settings in examples().values():
+        data = to_dict(settings)
+        lists = [rows for rows in data.values() if isinstance(rows, list)]
+        for record in (data, data["advanced"], *(row for rows in lists for row in rows)):
+            record[key] = "mine"
+        assert {f"settings.{key}", f"settings.nodes.*.{key}"} <= set(drop_own_keys(data, Settings, "settings"))
+        assert data == to_dict(settings)
+
+
+def test_another_short_word_beside_the_known_key_is_no_near_miss() -> None:
+    assert drop_own_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
+
+
+def test_the_answer_lists_own_keys_and_the_agent_gets_none(client: Any, formed: FakeAgent) -> None:
+    current = client.get("/network/cluster/api/settings").json
+    settings = current["settings"] | {"comment": {"by": "ansible"}}
+    settings["virtual_ips"][0]["ticket"] = 4711
+    answer = post(client, "settings", settings=settings, base_revision=current["revision"])
+    assert answer.status_code == 200
+    assert answer.json["ignored_keys"] == ["settings.comment", "settings.virtual_ips.*.ticket"]
+    assert "ansible" not in str(formed.calls)
+
+
+def test_the_list_of_own_keys_has_an_end() -> None:
+    data = {f"own{number}": 1 for number in range(2 * MAX_IGNORED)}
+    assert len(drop_own_keys(data, Settings, "settings")) == MAX_IGNORED
+    assert data == {}
