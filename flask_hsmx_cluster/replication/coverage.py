@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Any, Literal
 
 from sqlalchemy import Column, MetaData, Table
 
-from ..errors import Finding
+from ..errors import ClusterError, Finding
 from ..sentence import Sentence
 from .declare import Declared, draws_from_sequence, name_of, type_text
-from .rules import NOT_DECLARED
-from .scope import Kind, TableScope
+from .patterns import expand
+from .rules import KEPT, NOT_DECLARED
+from .scope import Kind, Scope, TableScope
 
 FieldKind = Literal["shared", "bulk", "local", "mirrored", "computed"]
 
@@ -68,17 +71,38 @@ class Coverage:
         return {**asdict(self), "counts": self.counts}
 
 
-def cover(metadata: MetaData | None, declared: Declared, *, replicable: bool) -> Coverage:
-    """Return the coverage, with tables sorted by name."""
+def cover(
+    metadata: MetaData | None,
+    declared: Declared,
+    *,
+    replicable: bool,
+    call: Callable[[str], Mapping[str, Any]] | None = None,
+) -> Coverage:
+    """Return the coverage, with tables sorted by name.
+
+    :param call: calls a verb of the agent, which knows what the models cannot tell.
+    """
     models = {name_of(table): table for table in metadata.tables.values()} if metadata is not None else {}
+    scope = declared.scope
+    tables = {table.name: table for table in (*scope.tables, *scope.patterns)}
+    if call is not None and replicable and (scope.patterns or scope.formerly_shared):
+        with suppress(ClusterError):  # without the agent or its database, the declarations are shown
+            tables = _in_force(scope, Scope.from_json(call("scope")["scope"]))
     return Coverage(
-        replicable, tuple(_table(found, models.get(found.name)) for found in declared.scope.tables), declared.warnings
+        replicable, tuple(_table(tables[name], models.get(name)) for name in sorted(tables)), declared.warnings
     )
+
+
+def _in_force(declared: Scope, running: Scope) -> dict[str, TableScope]:
+    """Return the declared tables as this pair keeps them, and the tables that the agent has found by pattern."""
+    kept = declared.keeping({table.name for table in running.shared()})
+    matched = expand(declared.patterns, ((table.schema, table.table) for table in running.tables))
+    return {table.name: table for table in (*matched, *kept.tables)}
 
 
 def _table(found: TableScope, model: Table | None) -> TableCoverage:
     fields = () if model is None else tuple(_field(found, column) for column in model.columns)
-    return TableCoverage(found.name, found.kind, found.why != NOT_DECLARED, found.rows, found.why, fields)
+    return TableCoverage(found.name, found.kind, found.why not in (NOT_DECLARED, KEPT), found.rows, found.why, fields)
 
 
 def _field(found: TableScope, column: Column[Any]) -> FieldCoverage:

@@ -7,6 +7,7 @@ It only reads SQLAlchemy's metadata, never a database. A declaration that would 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,8 +17,9 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ..errors import ConfigError, Finding
 from ..sentence import Sentence
+from .patterns import best_match, is_pattern
 from .quarantine.label import is_secret
-from .rules import NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
+from .rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
 from .scope import Scope, TableScope, condition_columns
 
 #: Key of ``info`` under which tables and columns are declared.
@@ -58,28 +60,28 @@ def read(
 ) -> Declared:
     """Return the scope of all tables of the metadata, and of those that are only declared.
 
-    :param declarations: by ``table`` or ``schema.table``, for tables whose ``info`` says nothing.
+    :param declarations: by ``table`` or ``schema.table``, for tables whose ``info`` says nothing. Both may be globs.
     :param elsewhere: the tables of the host's other databases, by the name of their bind.
     :raises ConfigError: a declaration is malformed or cannot work; names table and field.
     """
-    public = {table.name for table in metadata.tables.values() if not table.schema} if metadata is not None else set()
-    left = {_full_name(name, public): _declaration(name, found) for name, found in (declarations or {}).items()}
-    if len(left) < len(declarations or {}):
-        raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
-    pairs = []
-    for table in metadata.tables.values() if metadata is not None else ():
-        pairs.append((table, _table_scope(table, *_resolve(table, left.pop(name_of(table), None), rules))))
-    apart = tuple(_second_database(elsewhere or {}, left, rules))
-    named = tuple(_unknown_table(name, found) for name, found in left.items())
-    scope = Scope(tuple(sorted((*(found for _table, found in pairs), *named), key=lambda found: found.name)), apart)
-    warnings = list(apart)
-    for table, found in pairs:
-        if found.kind != "local":
-            warnings.extend(_check_key(table, found))
-            _check_local_columns(table, found)
-            _check_mirrored(table, found)
-            warnings.extend(_unique_warnings(table, found))
-        warnings.extend(_reference_warnings(table, found, scope))
+    models = list(metadata.tables.values()) if metadata is not None else []
+    registry = _Registry(declarations or {}, models)
+    choices = {table: _choose(table, registry.take(table), rules) for table in models}
+    for table in _needed_as_shared(choices):
+        choices[table] = _Choice(Shared(), NOT_DECLARED, _shared_by_necessity(table))
+    scopes = {table: _table_scope(table, choice.declaration, choice.why) for table, choice in choices.items()}
+    apart = tuple(_second_database(elsewhere or {}, registry, rules))
+    findings = (*apart, *(choice.finding for choice in choices.values() if choice.finding))
+    scope = Scope(
+        tuple(sorted((*scopes.values(), *registry.without_model()), key=lambda table: table.name)),
+        findings,
+        registry.patterns,
+        tuple(_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
+    )
+    warnings = list(findings)
+    for table, table_scope in scopes.items():
+        warnings += _check_table(table, table_scope)
+        warnings += _reference_warnings(table, table_scope, scope)
     return Declared(scope, tuple(warnings))
 
 
@@ -153,19 +155,140 @@ def _declaration(table: str, found: object) -> Shared | Local:
     return found
 
 
-def _resolve(table: Table, registered: Shared | Local | None, rules: tuple[Rule, ...]) -> tuple[Shared | Local, str]:
-    """Return a table's declaration and the reason. The host's overrides the rules; the default is shared."""
-    if INFO in table.info and registered is not None:
-        raise ConfigError(
-            f"Table {name_of(table)} is declared by its info and by the scope of the extension.",
-            "Declare it in one place.",
-        )
-    if INFO in table.info:
-        registered = _declaration(name_of(table), table.info[INFO])
-    if registered is not None:
-        return registered, declared_why(registered)
-    found = rule_for(table.name, rules)
-    return (found, Sentence("rule: %(why)s", why=found.why)) if found is not None else (Shared(), NOT_DECLARED)
+class _Registry:
+    """The declarations that the host made by name or by pattern."""
+
+    def __init__(self, declarations: Mapping[str, Declaration], models: list[Table]) -> None:
+        public = {table.name for table in models if not table.schema}
+        self._by_name = {_full_name(name, public): _declaration(name, value) for name, value in declarations.items()}
+        if len(self._by_name) < len(declarations):
+            raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
+        modelled = set(map(name_of, models))
+        self._by_pattern = {
+            _unknown_table(name, declaration): self._by_name.pop(name)
+            for name, declaration in list(self._by_name.items())
+            if is_pattern(name) and name not in modelled
+        }
+        self.patterns = tuple(self._by_pattern)
+
+    def take(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
+        """Return the host's declaration of a model, if any. Its own overrides a pattern's.
+
+        :param replicated: it is in the shared database. No pattern shares a table of another one.
+        """
+        by_name = self._by_name.pop(name_of(table), None)
+        if INFO in table.info and by_name is not None:
+            raise ConfigError(
+                f"Table {name_of(table)} is declared by its info and by the scope of the extension.",
+                "Declare it in one place.",
+            )
+        if INFO in table.info:
+            return _declaration(name_of(table), table.info[INFO])
+        if by_name is not None:
+            return by_name
+        pattern = best_match(self.patterns, schema_of(table), table.name)
+        return self._by_pattern[pattern] if pattern and (replicated or pattern.kind == "local") else None
+
+    def without_model(self) -> list[TableScope]:
+        """Return the named tables that no model has taken."""
+        return [_unknown_table(name, declaration) for name, declaration in self._by_name.items()]
+
+
+@dataclass(frozen=True)
+class _Choice:
+    """The declaration that applies to a table, and the reason.
+
+    :param finding: asks the host to declare the table.
+    :param tentative: it is local unless the models or a formed pair need it shared.
+    """
+
+    declaration: Shared | Local
+    why: str
+    finding: Finding | None = None
+    tentative: bool = False
+
+
+def _choose(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _Choice:
+    """Return what applies to a table. The host's declaration overrides the rules; the default is shared."""
+    if declared is not None:
+        return _Choice(declared, declared_why(declared))
+    rule = next((rule for rule in rules if rule.fits(table.name)), None)
+    if rule is None:
+        return _Choice(Shared(), NOT_DECLARED, _named_like_local(table, rules))
+    if isinstance(rule.declaration, Shared) and rule.declaration.rows and not _can_filter(table, rule.declaration):
+        why = Sentence("rule: %(why)s", why=Sentence("an interface's own address belongs to one gateway"))
+        return _Choice(Local(), why, _local_without_filter(table, rule.declaration), tentative=True)
+    why = Sentence("rule: %(why)s", why=rule.declaration.why)
+    return _Choice(rule.declaration, why, tentative=rule.fits_variant(table.name))
+
+
+def _can_filter(table: Table, declaration: Shared) -> bool:
+    """Return whether a rule's row filter, which compares text, works on a table."""
+    try:
+        _check_table(table, _table_scope(table, declaration, ""))
+    except ConfigError:
+        return False
+    columns = _columns(table)
+    return not any(isinstance(columns[name].type, types.Integer) for name in condition_columns(declaration.rows))
+
+
+def _needed_as_shared(choices: Mapping[Table, _Choice]) -> list[Table]:
+    """Return the tentatively local tables that shared rows refer to, or whose columns are declared one by one."""
+    tentative = [table for table, choice in choices.items() if choice.tentative]
+    needed = [table for table in tentative if any(INFO in column.info for column in table.columns)]
+    shared = [
+        (table, choice.declaration) for table, choice in choices.items() if isinstance(choice.declaration, Shared)
+    ]
+    shared += [(table, Shared()) for table in needed]
+    for table, declaration in shared:
+        for target in _referenced_tables(table, _local_columns(table, declaration)):
+            if target in tentative and target not in needed:
+                needed.append(target)
+                shared.append((target, Shared()))
+    return needed
+
+
+def _referenced_tables(table: Table, local_columns: set[str]) -> Iterator[Table]:
+    """Yield the tables that a table's shared columns refer to."""
+    for constraint in table.foreign_key_constraints:
+        if local_columns.isdisjoint(column.name for column in constraint.columns):
+            with suppress(NoReferenceError):  # the target has no model
+                yield constraint.referred_table
+
+
+def _named_like_local(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
+    """Return a finding if a rule's word stands later in a table's name: ``config_backup``, but ``guest_language``."""
+    words = table.name.split("_")
+    if not any(isinstance(rule_for("_".join(words[start:]), rules), Local) for start in range(1, len(words))):
+        return None
+    text = Sentence(
+        "Table %(table)s is shared, but its name suggests that it belongs to one gateway. Joining replaces the "
+        "second gateway's rows.",
+        table=name_of(table),
+    )
+    return _undeclared(table, text, Sentence("Declare it local or shared."))
+
+
+def _shared_by_necessity(table: Table) -> Finding:
+    text = Sentence(
+        "By its name, table %(table)s belongs to one gateway. It is shared because shared rows refer to it, or "
+        "because some of its columns are declared. Joining replaces the second gateway's rows.",
+        table=name_of(table),
+    )
+    return _undeclared(table, text, Sentence("Declare it shared, or declare it and the references to it local."))
+
+
+def _local_without_filter(table: Table, declaration: Shared) -> Finding:
+    text = Sentence(
+        "Table %(table)s is local, because its key does not allow sharing only the rows with %(rows)s.",
+        table=name_of(table),
+        rows=declaration.rows,
+    )
+    return _undeclared(table, text, Sentence("Declare it local or shared, or declare which of its rows are shared."))
+
+
+def _undeclared(table: Table, text: str, remedy: str) -> Finding:
+    return Finding("table_undeclared", text, remedy, name_of(table), blocking=False)
 
 
 def _columns(table: Table) -> dict[str, Column[Any]]:
@@ -232,13 +355,13 @@ def _sequences(table: Table) -> Iterator[str]:
 
 
 def _second_database(
-    elsewhere: Mapping[str, MetaData], left: dict[str, Shared | Local], rules: tuple[Rule, ...]
+    elsewhere: Mapping[str, MetaData], registry: _Registry, rules: tuple[Rule, ...]
 ) -> Iterator[Finding]:
-    """Yield a finding for each shared table in another database. Removes those databases' tables from ``left``."""
+    """Yield a finding for each shared table in another database."""
     for bind, metadata in elsewhere.items():
         for table in metadata.tables.values():
-            found, why = _resolve(table, left.pop(name_of(table), None), rules)
-            if isinstance(found, Shared):
+            choice = _choose(table, registry.take(table, replicated=False), rules)
+            if isinstance(choice.declaration, Shared):
                 yield Finding(
                     "second_database",
                     Sentence(
@@ -249,12 +372,12 @@ def _second_database(
                     ),
                     Sentence("Move it into the shared database, or declare it local."),
                     name_of(table),
-                    why != NOT_DECLARED,
+                    choice.why != NOT_DECLARED,
                 )
 
 
 def _unknown_table(name: str, found: Shared | Local) -> TableScope:
-    """Return the scope of a table without a model."""
+    """Return the scope of a table without a model, or of a pattern."""
     schema, table = name.split(".", 1)
     why = declared_why(found)
     if isinstance(found, Local):
@@ -300,6 +423,19 @@ def _unique_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str
 def _identifies(index: Index) -> bool:
     expressions = len(index.expressions) != len(index.columns)
     return not expressions and index.dialect_options["postgresql"]["where"] is None
+
+
+def _check_table(table: Table, scope: TableScope) -> list[Finding]:
+    """Return the warnings about a table's own scope.
+
+    :raises ConfigError: it cannot work.
+    """
+    if scope.kind == "local":
+        return []
+    warnings = list(_check_key(table, scope))
+    _check_local_columns(table, scope)
+    _check_mirrored(table, scope)
+    return [*warnings, *_unique_warnings(table, scope)]
 
 
 def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:

@@ -7,10 +7,14 @@ firewall, backups and their settings, and each WAN interface's own addresses. Th
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
 from ..sentence import Sentence
+
+#: Words before a table's name that only say that it is about the machine.
+_QUALIFIER = re.compile("^(system|gateway|hsmx)_?", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -59,14 +63,25 @@ class Rule:
     """A default declaration for undeclared tables.
 
     :param tables: glob patterns of table names, separated by spaces.
+    :param variants: patterns of further spellings, also after ``system_`` and the like. Versions 0.1 and 0.2 shared
+        such tables, so they stay shared in a pair that shares them, and in models that depend on it.
     """
 
     tables: str
     declaration: Shared | Local
+    variants: str = field(default="", repr=False)
 
     def fits(self, table: str) -> bool:
         """Return whether a table name matches."""
-        return any(fnmatchcase(table.lower(), pattern) for pattern in self.tables.split())
+        return _fits(table, self.tables) or self.fits_variant(table)
+
+    def fits_variant(self, table: str) -> bool:
+        """Return whether a table name matches only as a variant."""
+        return _fits(_QUALIFIER.sub("", table), self.variants) and not _fits(table, self.tables)
+
+
+def _fits(table: str, patterns: str) -> bool:
+    return any(fnmatchcase(table.lower(), pattern) for pattern in patterns.split())
 
 
 def rules_where(local: str) -> tuple[Rule, ...]:
@@ -77,19 +92,30 @@ def rules_where(local: str) -> tuple[Rule, ...]:
     """
     own = Sentence("a %(kind)s interface's own address belongs to one gateway", kind=local.upper())
     return (
-        Rule("alembic_version", Local(Sentence("each database records its own migrations"))),
-        Rule("language language_settings", Local(Sentence("the language is set on each gateway"))),
-        Rule("licence licence_* license license_*", Local(Sentence("a licence belongs to one gateway"))),
-        Rule("performance performance_*", Local(Sentence("performance limits depend on each gateway's hardware"))),
+        Rule("alembic_version", Local(Sentence("each database records its own migrations")), "alembic_version*"),
+        Rule("language language_settings", Local(Sentence("the language is set on each gateway")), "language*"),
+        Rule("licence licence_* license license_*", Local(Sentence("a licence belongs to one gateway")), "licen[cs]*"),
+        Rule(
+            "performance performance_*",
+            Local(Sentence("performance limits depend on each gateway's hardware")),
+            "performance*",
+        ),
         Rule(
             "certificate certificates certificate_* ssl_*",
             Local(Sentence("SSL certificates are installed on each gateway")),
+            "certificate* ssl* tls_cert* tlscert*",
         ),
-        Rule("firewall firewall_*", Local(Sentence("each gateway has its own firewall"))),
+        Rule("firewall firewall_*", Local(Sentence("each gateway has its own firewall")), "firewall*"),
         Rule(
-            "backup backups backup_*", Local(Sentence("each gateway makes its own data backups, with its own settings"))
+            "backup backups backup_*",
+            Local(Sentence("each gateway makes its own data backups, with its own settings")),
+            "backup*",
         ),
-        Rule(f"{local}_address {local}_addresses", Local(own)),
+        Rule(
+            f"{local}_address {local}_addresses",
+            Local(own),
+            f"{local}_address* {local}address* {local}_interface* {local}interface*",
+        ),
         Rule(
             "interface interfaces interface_address interface_addresses network_interface network_interfaces",
             Shared(rows=f"kind <> '{local}'", why=Sentence("%(own)s; all other rows are shared", own=own)),
@@ -110,6 +136,8 @@ RULES = rules_where("wan")
 
 #: The reason shown for a table without declaration or rule.
 NOT_DECLARED = Sentence("not declared: shared")
+#: The reason shown for a table that a rule makes local, in a pair that shared it before.
+KEPT = Sentence("not declared: this pair has shared it so far")
 
 
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:

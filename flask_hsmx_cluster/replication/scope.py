@@ -24,7 +24,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Literal, get_args
 
@@ -195,12 +195,16 @@ class Scope:
     """The shared part of one database.
 
     :param findings: unsupported demands of the host's models, for the preflight checks.
+    :param patterns: declarations whose schema and table are globs. They apply to the database's other tables.
+    :param formerly_shared: the scope of local tables in a pair that already shares them; see :mod:`.pair_scope`.
     """
 
     refuses_unknown_keys = True
 
     tables: Annotated[tuple[TableScope, ...], max_length(MAX_TABLES), REQUIRED] = ()
     findings: Annotated[tuple[Finding, ...], OMIT_DEFAULT] = ()
+    patterns: Annotated[tuple[TableScope, ...], max_length(MAX_TABLES), OMIT_DEFAULT] = ()
+    formerly_shared: Annotated[tuple[TableScope, ...], max_length(MAX_TABLES), OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
         if len(self.tables) > MAX_TABLES:
@@ -223,8 +227,17 @@ class Scope:
         return next((found for found in self.tables if (found.schema, found.table) == (schema, table)), None)
 
     def digests(self) -> dict[str, str]:
-        """Return the digest of each shared table's declaration, by table name. ``why`` is ignored."""
-        return {table.name: digest(write(replace(table, why=""))) for table in self.basic().shared()}
+        """Return the digest of each shared table's and each pattern's declaration, by name. ``why`` is ignored."""
+        patterns = self.patterns if any(pattern.kind != "local" for pattern in self.patterns) else ()
+        return {
+            table.name: digest(write(replace(table, why="", local=(), label=())))
+            for table in (*self.shared(), *patterns)
+        }
+
+    def keeping(self, names: Collection[str]) -> Scope:
+        """Return the scope in which these formerly shared tables are shared."""
+        kept = {table.name: table for table in self.formerly_shared if table.name in names}
+        return replace(self, tables=tuple(kept.get(table.name, table) for table in self.tables), formerly_shared=())
 
     def basic(self) -> Scope:
         """Return the part of the scope that version 0.1 can read."""

@@ -13,8 +13,9 @@ from sqlalchemy import Column, Computed, ForeignKey, Integer, MetaData, String, 
 
 from flask_hsmx_cluster import ConfigError, HSMXCluster, Local, Shared
 from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.extension import agent_config
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
@@ -80,6 +81,22 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
     ):
         assert words in text
     assert "not PostgreSQL" not in text and "secret" not in text
+
+
+def test_the_agent_tells_the_matched_and_the_kept_tables(make_app: Any, agent: FakeAgent, metadata: MetaData) -> None:
+    Table("licenses", metadata, Column("id", Integer, primary_key=True))
+    app = make_app(**options(metadata, scope={"kea.*": "shared"}))
+
+    def kinds() -> dict[str, str]:
+        return {table["name"]: table["kind"] for table in json.loads(run(app, "--json").output)["tables"]}
+
+    agent.refusals["scope"] = RequestRefused("This gateway's database has not been prepared.")
+    assert {("kea.*", "shared"), ("public.licenses", "local")} <= kinds().items()
+    agent.refusals.clear()
+    running = Scope((TableScope("kea", "lease4", "shared"), TableScope("public", "licenses", "shared")))
+    vars(agent)["verb_scope"] = lambda: {"scope": running.to_json()}
+    assert {("kea.lease4", "shared"), ("public.licenses", "shared"), ("public.licence", "local")} <= kinds().items()
+    assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text
 
 
 def test_the_configuration_chooses_the_reading_of_the_interfaces(make_app: Any, metadata: MetaData) -> None:

@@ -113,14 +113,6 @@ def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine()
     }
 
 
-def test_a_rule_that_does_not_fit_a_table_is_refused_not_ignored() -> None:
-    metadata = MetaData()
-    Table("interface", metadata, numbered())
-    message = refused(metadata)
-    assert "public.interface" in message and "'kind'" in message and "WAN" in message
-    assert read(metadata, {"interface": "shared"}).scope.tables[0].rows == ""
-
-
 # ---- declarations ----
 
 

@@ -1,0 +1,62 @@
+"""The scope of this pair: what the host declares, and the tables that the pair shared before a rule made them local.
+
+A change of the default rules must not change what a running pair replicates. Its gateways would disagree during the
+upgrade, and rows written afterwards would be missing after a failover.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from ..alarms import Alarm
+from ..sentence import Sentence
+from .preflight import listed
+from .scope import Scope
+
+
+class PairScope:
+    """Keeps tables shared until the pair is dissolved, or the host declares them.
+
+    :param read_shared: returns the tables that the database shares with a peer, given that peer's node id.
+    """
+
+    def __init__(self, declared: Scope, read_shared: Callable[[str], Iterable[str]]) -> None:
+        self.declared = declared
+        self.current = declared.keeping(())
+        self._read_shared = read_shared
+        self._kept: frozenset[str] = frozenset()
+        self._peer_id: str | None = None
+
+    @property
+    def depends_on_peer(self) -> bool:
+        """Whether :meth:`update` can still change the scope."""
+        return bool(self.declared.formerly_shared if self._peer_id is None else self._kept)
+
+    def update(self, peer_id: str) -> None:
+        """Note the present peer, or "". Only a pair that exists when the agent starts can be older than the rules.
+
+        :raises ClusterError: the database does not answer.
+        """
+        if peer_id == self._peer_id:
+            return
+        existed = self._peer_id is None and peer_id
+        self._kept = frozenset(self._read_shared(peer_id) if existed else ())
+        self.current = self.declared.keeping(self._kept)
+        self._peer_id = peer_id
+
+    def alarms(self) -> Iterator[Alarm]:
+        """Yield the warning about the tables that are kept."""
+        if self._kept:
+            yield Alarm(
+                "scopes_kept",
+                "warning",
+                Sentence(
+                    "By their names, these tables belong to one gateway, but this pair has shared them so far and "
+                    "still does: %(tables)s.",
+                    tables=listed(sorted(self._kept)),
+                ),
+                Sentence(
+                    "Declare each table local or shared in the firmware. A gateway's own rows from before it joined "
+                    "are in its archived data."
+                ),
+            )

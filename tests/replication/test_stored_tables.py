@@ -1,0 +1,64 @@
+"""Tables that the database adds to a scope: those of patterns, and those that a pair shares already."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import sqlalchemy as sa
+
+from flask_hsmx_cluster.replication import requirements, subscriptions, table_checks, write_fence
+from flask_hsmx_cluster.replication.connections import connect
+from flask_hsmx_cluster.replication.declare import read
+from flask_hsmx_cluster.replication.stored_tables import still_shared
+
+from .conftest import Pair
+from .hosted import Hosted
+
+TABLES = """
+CREATE SCHEMA dhcp;
+CREATE TABLE dhcp.lease (id int PRIMARY KEY);
+CREATE TABLE dhcp.log (day int) PARTITION BY RANGE (day);
+CREATE TABLE dhcp.log_rest PARTITION OF dhcp.log DEFAULT;
+CREATE TABLE dhcp.version (number int);
+CREATE TABLE dhcp.lease_old () INHERITS (dhcp.lease);
+CREATE UNLOGGED TABLE dhcp.cache (id int);
+CREATE VIEW dhcp.leases AS SELECT * FROM dhcp.lease;
+CREATE TABLE public.licenses (id int PRIMARY KEY);
+CREATE TABLE public.languages (id int PRIMARY KEY);
+"""
+
+
+def test_patterns_cover_the_replicable_tables_and_later_ones(pair: Pair) -> None:
+    declared = read(None, {"*.*": "shared", "dhcp.log*": "bulk", "dhcp.version": "local", "typo*": "shared"}).scope
+    with connect(pair.a.dsn) as connection:
+        connection.execute(TABLES)
+        assert {table.name: table.kind for table in table_checks.present_scope(connection, declared).tables} == {
+            "dhcp.lease": "shared",
+            "dhcp.log": "bulk",
+            "dhcp.version": "local",
+            "dhcp.lease_old": "shared",
+        }
+        pattern, unknown = table_checks.check_scope(connection, declared)
+        assert (pattern.key, "public.typo*" in pattern.text, pattern.blocking) == ("table_pattern", True, False)
+        assert (unknown.key, unknown.text.endswith(": dhcp.cache."), unknown.blocking) == ("table_unknown", True, False)
+        connection.execute("CREATE TABLE dhcp.host (id int PRIMARY KEY)")
+        surveyed = requirements.survey(connection, declared, [])["tables"]
+    assert surveyed.keys() == {"dhcp.lease", "dhcp.lease_old", "dhcp.log", "dhcp.host"}
+    assert all(layout for _declaration, layout in surveyed.values())
+
+
+def test_only_the_pair_that_shares_a_table_keeps_it(pair: Pair) -> None:
+    metadata = sa.MetaData()
+    for name in ("licenses", "languages"):
+        sa.Table(name, metadata, sa.Column("id", sa.Integer, primary_key=True))
+    declared = read(metadata).scope
+    with connect(pair.a.dsn) as connection:
+        assert still_shared(connection, declared, "a", "b") == []
+    with closing(Hosted(pair, TABLES, declared.keeping({"public.licenses"}))) as both:
+        connection = both.b.connection
+        assert still_shared(connection, declared, both.b.id, "c" * 32) == []
+        assert still_shared(connection, declared, both.b.id, both.a.id) == ["public.licenses"]
+        subscriptions.unpublish(connection)
+        assert still_shared(connection, declared, both.b.id, both.a.id) == ["public.licenses"]
+        write_fence.disarm(connection)
+        assert still_shared(connection, declared, both.b.id, both.a.id) == []
