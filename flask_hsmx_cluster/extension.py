@@ -112,7 +112,7 @@ class _State:
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
-        return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()))
+        return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()), call=self.call)
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call the agent, then send the verb's signal."""
@@ -245,7 +245,7 @@ class HSMXCluster:
     def scope(self, table: str, declaration: Declaration) -> None:
         """Declare what of a table is shared, instead of ``info={"cluster": ...}`` on the table itself.
 
-        :param table: ``table`` or ``schema.table``, as in the database.
+        :param table: ``table`` or ``schema.table``, as in the database; or a pattern such as ``kea.*``.
         :param declaration: ``"shared"``, ``"bulk"``, ``"local"``, ``Shared(...)`` or ``Local(...)``.
         :raises ConfigError: the table was declared here before.
         """

@@ -233,6 +233,7 @@ VERBS: dict[str, Verb] = {
             signal=_SAVED,
         ),
         Verb("trial", VIEW),
+        Verb("scope", VIEW, 5, patient=True),
         Verb(
             "confirm_settings",
             ADMINISTER,

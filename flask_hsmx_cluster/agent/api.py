@@ -113,6 +113,11 @@ class AgentAPI(AgentStatus, DataVerbs):
     def firewall(self, peers: list[str] | None = None) -> dict[str, Any]:
         return self._firewall.describe(peers or ())
 
+    def scope(self) -> dict[str, Any]:
+        if self._data is None or not self._data.notice():
+            raise RequestRefused(Sentence("This gateway's database has not been prepared."))
+        return self._data.expanded_scope()
+
     # -- verbs that change ------------------------------------------------------------------------------------
 
     def propose(

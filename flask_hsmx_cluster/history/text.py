@@ -291,6 +291,7 @@ _ALARMS = {
     "data_behind": Sentence("replication is behind"),
     "not_following": Sentence("replication stopped"),
     "scopes_differ": Sentence("shared tables differ"),
+    "scopes_kept": Sentence("undeclared tables are still shared"),
     "data_problem": Sentence("database"),
     "database_commit_mode": Sentence("database"),
     "database_configuration": Sentence("database"),

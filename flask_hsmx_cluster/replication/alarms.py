@@ -93,12 +93,20 @@ class DataChecks:
     """The alarms of the data on this gateway.
 
     :param scope: what the host declares here.
+    :param scope_alarms: the alarms about it, which the peer raises itself.
     """
 
-    def __init__(self, cluster: Cluster, link: ReplicatorProcess, scope: Callable[[], Scope]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        link: ReplicatorProcess,
+        scope: Callable[[], Scope],
+        scope_alarms: Callable[[], Iterable[Alarm]] = tuple,
+    ) -> None:
         self._cluster = cluster
         self._link = link
         self._scope = scope
+        self._scope_alarms = scope_alarms
         self._watch = ApplyWatch()
         self._streams = StreamHealth()
         self._shown: dict[str, Any] = {}
@@ -199,11 +207,9 @@ class DataChecks:
 
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
-        return [
-            alarm.as_dict()
-            for alarm in self.registry.raised()
-            if not alarm.key.startswith("peer_") and alarm.key != "scopes_differ"
-        ][:8]
+        return [alarm.as_dict() for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))][
+            :8
+        ]
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
@@ -245,6 +251,7 @@ class DataChecks:
         yield from _by_key(findings, own)
         if self._differ is not None:
             yield self._differ
+        yield from self._scope_alarms()
         yield from self._peer_alarms
 
     def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:

@@ -26,6 +26,7 @@ from ..settings.model import Settings
 from . import peer_replies, preflight
 from .alarms import DataChecks
 from .config import Credentials
+from .pair_scope import PairScope
 from .preflight import DatabaseFacts
 from .scope import Scope
 from .table_schema import Layout
@@ -128,8 +129,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._cluster, self._rpc = cluster, rpc
         self._peer_facts: dict[str, Any] | None = None
         self._unseen: ClusterError | None = None
-        self._scope = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
-        self._checks = DataChecks(cluster, worker, lambda: self._scope)
+        declared = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
+        self._pair_scope = PairScope(declared, self._still_shared)
+        self._checks = DataChecks(cluster, worker, lambda: self._scope, self._pair_scope.alarms)
         self.registry = self._checks.registry
         self._facts_at = float("-inf")
         self._when_shared: Callable[[], None] = lambda: None
@@ -201,6 +203,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _set_up(self) -> str:
         found = self._credentials()
         self._ensure_running()
+        self._update_scope()
         heads = self._cluster.heads()
         if heads is None:
             if self._creating:
@@ -498,7 +501,30 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Send a request that needs no configuration."""
         with self._lock:
             self._ensure_running()
+            self._update_scope()
             return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
+
+    # -- the scope --------------------------------------------------------------------------------------------
+
+    @property
+    def _scope(self) -> Scope:
+        return self._pair_scope.current
+
+    def expanded_scope(self) -> dict[str, Any]:
+        """Return this pair's scope as JSON, with the tables that its patterns cover."""
+        return self._ask_unformed("expanded_scope")
+
+    def _update_scope(self) -> None:
+        if self._pair_scope.depends_on_peer:
+            heads = self._cluster.store.heads()  # a gateway that stays out has not left
+            peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+            self._pair_scope.update(peer.node_id if peer else "")
+
+    def _still_shared(self, peer_id: str) -> list[str]:
+        scope = self._pair_scope.declared.to_json()
+        dsn = self._credentials().dsn
+        reply = self._worker.ask("still_shared", dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
+        return list(reply["tables"])
 
     # -- before a requested failover -------------------------------------------------------------------------
 
@@ -572,6 +598,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _facts(self) -> dict[str, Any]:
         found = self._credentials()
         answer = self._worker.ask("facts", dsn=found.dsn, certificate=found.certificate)
+        self._update_scope()
         return {**answer, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
 
     def _credentials(self) -> Credentials:

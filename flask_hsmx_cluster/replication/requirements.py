@@ -400,7 +400,7 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
         layouts = table_checks.declared_layouts(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
-            for name, declared in scope.digests().items()
+            for name, declared in table_checks.expanded(connection, scope).digests().items()
         }
         size = table_checks.shared_bytes(connection, table_checks.present_scope(connection, scope))
         free = table_checks.free_bytes(connection)

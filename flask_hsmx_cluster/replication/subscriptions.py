@@ -204,7 +204,7 @@ def unpublish(connection: Connection) -> None:
 
 def has_bulk(scope: Scope) -> bool:
     """Return whether the scope needs the bulk subscription."""
-    return any(table.kind == "bulk" for table in scope.shared())
+    return any(table.kind == "bulk" for table in (*scope.tables, *scope.patterns))
 
 
 def subscriptions(scope: Scope) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from psycopg import sql
 
 from ..errors import Finding
 from ..sentence import Sentence, joined
-from . import replica_identity, search_path
+from . import replica_identity, search_path, stored_tables
 from .catalog import Name, SharedTable, Wanted, describe, published
 from .connections import Connection, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
@@ -66,13 +66,25 @@ def located(connection: Connection, scope: Scope) -> Scope:
     return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
+def expanded(connection: Connection, declared: Scope) -> Scope:
+    """Replace a scope's patterns with the tables that they cover."""
+    if not declared.patterns:
+        return declared
+    scope = located(connection, declared)
+    known = {(table.schema, table.table) for table in (*scope.tables, *_inheriting(connection, scope))}
+    known |= {(table.schema, table.table) for table in declared.tables}
+    return replace(
+        declared, tables=(*declared.tables, *stored_tables.matched(connection, declared, known)), patterns=()
+    )
+
+
 def present_scope(connection: Connection, declared: Scope) -> Scope:
     """Return the part of a scope that can be shared now.
 
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
     with their table. An inheriting table follows its parent unless it is declared itself.
     """
-    scope = located(connection, declared)
+    scope = located(connection, expanded(connection, declared))
     scope = Scope((*scope.tables, *_inheriting(connection, scope)))
     there = describe(connection, of_scope(scope))
     partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
@@ -117,6 +129,7 @@ def layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layou
 
 def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
     """Return the shared tables' layouts by their declared names."""
+    declared = expanded(connection, declared)
     scope = located(connection, declared)
     found = layouts(connection, of_scope(scope))
     return {
@@ -213,6 +226,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield findings for data outside the scope, which only one gateway would have."""
     yield from declared.findings
     with failures(Sentence("The database's tables cannot be inspected")):
+        yield from stored_tables.check_patterns(connection, declared)
         known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
         unknown = [
             one_line(f"{schema}.{name}")
@@ -231,7 +245,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
                     "scope={'name': 'shared'} or 'local'. A materialized view is local: refresh it on "
                     "both gateways."
                 ),
-                blocking=not declared.tables,
+                blocking=not (declared.tables or declared.patterns),
             )
         if fetch_one(connection, _LARGE_OBJECTS):
             yield Finding(

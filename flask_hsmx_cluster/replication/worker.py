@@ -21,6 +21,7 @@ from . import (
     follow,
     promotion,
     schema,
+    stored_tables,
     subscriptions,
     table_checks,
     timelines,
@@ -252,6 +253,16 @@ class Replicator:
         with connect(dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
             found = table_checks.declared_layouts(connection, Scope.from_json(scope))
         return {"layouts": [layout.to_dict() for name, layout in found.items() if name in names]}
+
+    def expanded_scope(self, dsn: str, scope: str) -> dict[str, Any]:
+        """Return a scope with the tables that its patterns cover, as JSON."""
+        with connect(dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
+            return {"scope": table_checks.expanded(connection, Scope.from_json(scope)).to_json()}
+
+    def still_shared(self, dsn: str, scope: str, node_id: str, peer_id: str) -> dict[str, Any]:
+        """Return the formerly shared tables of a scope that this pair shares."""
+        with connect(dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
+            return {"tables": stored_tables.still_shared(connection, Scope.from_json(scope), node_id, peer_id)}
 
     def check(self, passive: bool) -> dict[str, Any]:
         """Start the checks of :mod:`.checks` in the background."""
@@ -534,6 +545,8 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
         replicator.facts,
         replicator.survey,
         replicator.layouts,
+        replicator.expanded_scope,
+        replicator.still_shared,
         replicator.renew_secrets,
         replicator.check,
         replicator.promote,

@@ -37,6 +37,10 @@ def of(optional: dict[str, Schema] | None = None, /, **keys: Schema) -> Schema:
     return {"type": "object", "properties": keys | (optional or {}), "required": list(keys)}
 
 
+#: A program's own keys in the settings of a request.
+_IGNORED = {"ignored_keys": many(TEXT)}
+
+
 def by_name(schema: Schema) -> Schema:
     """Return the schema of an object whose keys are names."""
     return {"type": "object", "additionalProperties": schema}
@@ -218,7 +222,7 @@ SCHEMAS: dict[str, Schema] = {
         services=many(of(gateway=TEXT, kind=TEXT, name=TEXT, state=TEXT, problem=TEXT)),
         moves=many(of(to=TEXT, took_ms=NUMBER, outages=many(ref("Outage")))),
     ),
-    "Checks": of(findings=many(ref("Finding")), checked=many(of(key=TEXT, text=TEXT, ok=FLAG))),
+    "Checks": of(_IGNORED, findings=many(ref("Finding")), checked=many(of(key=TEXT, text=TEXT, ok=FLAG))),
     "Promise": of(
         formed=FLAG,
         heartbeat_ms=WHOLE,
@@ -227,7 +231,7 @@ SCHEMAS: dict[str, Schema] = {
         limits=many(TEXT),
         promises=many(of(fault=TEXT, title=TEXT, none_ms=maybe(WHOLE), two_ms=maybe(WHOLE), why=TEXT)),
     ),
-    "Code": of(code=TEXT, expires_in_s=NUMBER),
+    "Code": of(_IGNORED, code=TEXT, expires_in_s=NUMBER),
     "Firewall": of(
         rules=many(of(protocol=TEXT, port=WHOLE, source=TEXT, use=TEXT, link=TEXT)),
         services=many(of(protocol=TEXT, port=WHOLE, use=TEXT)),
@@ -359,7 +363,8 @@ _ANSWERS: dict[str, Schema] = {
         gateways=many(of(name=TEXT, node_id=TEXT)),
     ),
     **dict.fromkeys(
-        ("propose", "restore_revision", "confirm_settings", "revert_settings"), of(revision=WHOLE, delivered=FLAG)
+        ("propose", "restore_revision", "confirm_settings", "revert_settings"),
+        of(_IGNORED, revision=WHOLE, delivered=FLAG),
     ),
     "revisions": of(
         more=FLAG,
@@ -385,7 +390,7 @@ _ANSWERS: dict[str, Schema] = {
         findings=many(ref("Finding")),
     ),
     "preflight": ref("Checks"),
-    "join": of(settings=ref("Settings"), peer=TEXT, findings=many(ref("Finding"))),
+    "join": of(_IGNORED, settings=ref("Settings"), peer=TEXT, findings=many(ref("Finding"))),
     "failover": of(took_ms=NUMBER, to=TEXT),
     "take_over": of(by=TEXT),
     "restart": of(within_s=NUMBER),

@@ -33,6 +33,7 @@ ON_A_GATEWAY = {
     "ifup",
     "install",
     "journalctl",
+    "kea-admin",
     "pip",
     "python",
     "runuser",

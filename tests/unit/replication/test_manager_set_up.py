@@ -12,6 +12,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import config_from
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
 from .test_manager import Replicator, side_of
@@ -40,6 +41,25 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     for _ in range(2):
         manager.set_up()
     assert replicator.asked == ["configure"] * 2
+
+
+def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path: Path) -> None:
+    replicator: Any = Replicator()
+    manager = manager_of(tmp_path, replicator)
+    local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
+    manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
+    peers = [SimpleNamespace(node_id="b" * 32)]
+    settings = SimpleNamespace(peer_of=lambda node_id: peers[0] if peers else None)
+    vars(manager._cluster.store)["heads"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    replicator.ask = lambda verb, *timeout, **arguments: (
+        {"tables": ["public.licenses"]} if verb == "still_shared" else {}
+    )
+    assert manager._facts()["scope"].keys() == {"public.licenses"}
+    for expected in (shared, local):
+        manager.set_up()
+        assert config_from(manager._in_force or {}).scope.tables == (expected,)
+        assert any(alarm.key == "scopes_kept" for alarm in manager._checks._present(None)) == (expected is shared)
+        peers.clear()
 
 
 @pytest.mark.parametrize("older_agent", [False, True])
