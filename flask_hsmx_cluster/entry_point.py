@@ -1,13 +1,13 @@
 """Dispatches ``flask cluster`` to this extension, or to a host's own command of that name.
 
 Flask imports this module for every command of every app in the environment, so it imports next to nothing. It is an
-entry point because only entry points run when the app cannot be loaded, and can then explain the failure.
+entry point because only entry points run when the app cannot be loaded, and can then do without it.
 """
 
 from __future__ import annotations
 
 from collections.abc import MutableMapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import click
 from flask import Flask, current_app
@@ -88,20 +88,17 @@ class _EntryPoint(click.Command):
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        chosen = _ours() if parent is None else _chosen(parent)
+        chosen = _ours() if parent is None else _chosen(parent, args)
         return chosen.make_context(info_name, args, parent, **extra)
 
 
-def _chosen(context: click.Context) -> click.Command:
-    info = context.ensure_object(ScriptInfo)
-    try:
-        app = info.load_app()
-    except (Exception, SystemExit) as error:
-        # Help needs no app. Other commands get the same error, without running the host's code twice.
-        def fail(cause: BaseException = error) -> NoReturn:
-            raise cause
+def _chosen(context: click.Context, args: list[str]) -> click.Command:
+    from .cli import agent, host_app
 
-        info.load_app = fail  # type: ignore[method-assign]
+    if args == ["agent"] and agent.prepare_start(context.ensure_object(ScriptInfo)):
+        return _ours()
+    app = host_app.try_loading(context, args)
+    if app is None:
         return _ours()
     if not current_app:  # as Flask does for an app's own commands
         context.with_resource(app.app_context())

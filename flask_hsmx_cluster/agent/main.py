@@ -33,6 +33,10 @@ from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
 from ..settings import trial
+from ..startup.config import LAST_GOOD, AppConfig
+from ..startup.loader import Launch
+from ..startup.manager import JOB as STARTUP_JOB
+from ..startup.manager import StartupManager
 from ..uplink.tracer import Tracer
 from . import readiness, state_disk
 from .api import AgentAPI
@@ -118,7 +122,7 @@ def report(loop: HeartbeatLoop, kind: CauseKind, check: Callable[[], tuple[bool,
     return words
 
 
-def run(config: AgentConfig) -> None:
+def run(config: AgentConfig, launch: Launch | None = None) -> None:
     """Run the agent until SIGTERM or SIGINT, or until it is asked to restart, be it by SIGHUP."""
     try:
         store = NodeStore.open(config)
@@ -169,9 +173,16 @@ def run(config: AgentConfig) -> None:
         post=partial(post, stalled=set()),
     )
 
+    app_config = AppConfig(config, launch.variables if launch else {})
+    startup = None
+    if launch is not None and (launch.failure or launch.loader):
+        startup = StartupManager(launch, app_config, service.restart, service.situation)
+        service.add_manager(startup)
+
     def follow_role() -> None:
         jobs.soon(SET_UP)  # an active gateway must stop pulling files
         service.notice_role()
+        jobs.soon(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
 
     for role in ("active", "passive"):
         writer.when(role, follow_role)
@@ -211,6 +222,8 @@ def run(config: AgentConfig) -> None:
     server = ControlServer(config, service, service.is_peer_address)
     server.start()
     log.info("Agent of %s is up", config.node_name)
+    if launch is not None:
+        app_config.save(LAST_GOOD)
     ended.wait()
     if not stopped.is_set():
         os._exit(EXIT_FAILED)
@@ -230,6 +243,8 @@ def run(config: AgentConfig) -> None:
         arbiter.stop()
     replicator.stop()
     writer.close()
+    if startup is not None:
+        startup.stop()
 
 
 def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
@@ -255,7 +270,7 @@ def main() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     lock = lock_state_dir(config)
     try:
-        run(config)
+        run(config, Launch.inherit())
     except Exception as error:
         if isinstance(error, ClusterError):
             log.critical("%s %s", error.message, error.remedy)

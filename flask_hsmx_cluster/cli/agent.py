@@ -7,12 +7,13 @@ import signal
 import socket
 import sys
 import time
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 import click
 from flask import current_app
-from flask.cli import with_appcontext
+from flask.cli import ScriptInfo
 
 from .. import worker as worker_module
 from ..errors import AgentUnavailable, ConfigError
@@ -20,9 +21,12 @@ from ..extension import agent_config, state
 from ..hooks import HookRunner
 from ..linux import file_io
 from ..services.config import RUNNER_FD
+from ..startup.config import LAST_GOOD, AppConfig, find_state_dir, read_saved, take_next
+from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import RESTART_TIME
+from . import host_app
 from .base import Command, Time, call, cluster, command, print_json, say
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
@@ -31,18 +35,19 @@ CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
 #: Polling interval for the new agent, and the extra time allowed for its first answer, s.
 LOOK_INTERVAL_S, FIRST_ANSWER_S = 0.1, 5.0
+#: Key of ``ScriptInfo.data`` for the environment as it was before the app was loaded.
+_ENVIRONMENT = "hsmx_cluster.environment"
 
 
 @cluster.group("agent", invoke_without_command=True)
 @click.pass_context
-@with_appcontext
 def _agent(context: click.Context) -> None:
     """Run, install or restart the agent.
 
     Without a subcommand, this process becomes the agent.
     """
     if context.invoked_subcommand is None:
-        run_agent()
+        run_agent(context.ensure_object(ScriptInfo))
 
 
 @click.option(
@@ -108,26 +113,71 @@ def demand_directory(state_dir: Path) -> None:
         ) from None
 
 
-def run_agent() -> NoReturn:
+def prepare_start(info: ScriptInfo) -> bool:
+    """Note the environment before the app changes it. Return whether the app may be left to :func:`run_agent`."""
+    info.data[_ENVIRONMENT] = dict(os.environ)
+    return REPORT_FD in os.environ or os.path.exists(find_state_dir() / LAST_GOOD)
+
+
+def run_agent(info: ScriptInfo) -> NoReturn:
     """Replace this process by the agent, so that the firmware's web app is not in the agent's memory.
 
-    The configuration may hold the database's password. It is handed over in an anonymous file that only the
-    agent's process has, never in an argument or a variable that others could read.
+    If there is a last good configuration, a child process loads the app, and the agent does not wait long for it.
     """
-    config = agent_config(hook_runner())
-    demand_directory(Path(config.state_dir))
-    text = config.to_json().encode()
+    environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
+    if descriptor := os.environ.pop(REPORT_FD, ""):
+        _report(info, environment).send(int(descriptor))
+    state_dir = find_state_dir()
+    config = take_next(state_dir)
+    failure = loader = None
+    if config is None and (config := read_saved(state_dir)):
+        _reset_signals()
+        loader = Loader.fork(partial(_report, info, environment))
+        if report := loader.wait(APP_TIMEOUT_S):
+            config = report.config or config
+            failure = report.failure
+            loader = None
+    config = config or _load_config(info, environment)
+    command = (sys.executable, *sys.orig_argv[1:])
+    _become_agent(config, Launch(command, environment, config.variables, failure, loader))
+
+
+def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
+    with info.load_app().app_context():
+        config = agent_config(hook_runner())
+    return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
+
+
+def _report(info: ScriptInfo, environment: dict[str, str]) -> Report:
+    try:
+        return Report(_load_config(info, environment))
+    except Exception as error:
+        return Report(failure=host_app.describe(error))
+
+
+def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:
+    demand_directory(Path(config.agent.state_dir))
+    descriptors = {CONFIG_FD: _pass_on(config.agent.to_json()), LAUNCH_FD: _pass_on(launch.to_json())}
+    _reset_signals()
+    command = worker_module.command("flask_hsmx_cluster.agent")
+    os.execve(command[0], command, {**MEMORY, **os.environ, **config.variables, **descriptors})
+
+
+def _pass_on(text: str) -> str:
+    """Return the descriptor of an anonymous file. Others could read a password in an argument or a variable."""
     descriptor = file_io.memory_file("hsmx-cluster-config", inherited=True)
-    with os.fdopen(descriptor, "wb", closefd=False) as file:
+    with os.fdopen(descriptor, "w", closefd=False) as file:
         file.write(text)
     os.lseek(descriptor, 0, os.SEEK_SET)
-    # Ignored and blocked signals survive exec: the agent could neither be stopped nor see its children exit.
+    return str(descriptor)
+
+
+def _reset_signals() -> None:
+    """Ignored and blocked signals survive exec: the agent could neither be stopped nor see its children exit."""
     for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python itself ignores these
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    command = worker_module.command("flask_hsmx_cluster.agent")
-    os.execve(command[0], command, {**MEMORY, **os.environ, CONFIG_FD: str(descriptor)})
 
 
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")

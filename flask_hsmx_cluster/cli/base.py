@@ -8,16 +8,13 @@ import os
 import sys
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
-from traceback import extract_tb
 from typing import Any, TypeVar
 
 import click
-from flask import Flask
 from flask.cli import AppGroup, ScriptInfo
 
 from .. import entry_point, user
-from ..errors import ChecksFailed, ClusterError, ConfigError, Finding, RequestRefused
+from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..extension import state
 from ..logs import to_journal
 from ..settings import fields, parsing, rules
@@ -26,41 +23,11 @@ from ..settings.warnings import virtual_mac_warnings
 from ..text import status as words
 from ..values import Json
 from ..verbs import Argument
-from . import nagios
+from . import host_app, nagios
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 #: Read limit for a password, characters; longer than any valid one.
 LONGEST_PASSWORD = 4096
-
-
-def _load(load: Callable[[], Flask]) -> Flask:
-    """Load the host's app.
-
-    :raises ConfigError: loading failed; names the failing line of the host's code.
-    """
-    try:
-        return load()
-    except ClusterError:
-        raise
-    except click.ClickException as error:
-        if "Traceback" not in error.message:
-            raise
-        cause: BaseException = error.__context__ or error
-    except Exception as error:
-        cause = error
-    lines = [
-        line
-        for line in extract_tb(cause.__traceback__)
-        if Path(line.filename).exists()
-        and "site-packages" not in line.filename
-        and line.filename not in (__file__, entry_point.__file__)
-    ]
-    where = f" ({lines[-1].filename}, line {lines[-1].lineno})" if lines else ""
-    raise ConfigError(
-        f"The app cannot be loaded: {type(cause).__name__}: {str(cause).rstrip('.'):.300}{where}.",
-        "`flask routes` shows more. The agent's unit has the variables that the app needs from: "
-        "flask cluster agent install --environment-file FILE",
-    ) from cause
 
 
 class _Cluster(AppGroup):
@@ -68,7 +35,7 @@ class _Cluster(AppGroup):
 
     def invoke(self, ctx: click.Context) -> Any:
         info = ctx.ensure_object(ScriptInfo)
-        info.load_app = partial(_load, info.load_app)  # type: ignore[method-assign]
+        info.load_app = partial(host_app.load, info.load_app)  # type: ignore[method-assign]
         try:
             with user.acting(login_name()):
                 return super().invoke(ctx)

@@ -127,6 +127,16 @@ def read(text: str, section: str = "Service") -> dict[str, list[str]]:
     return found
 
 
+def state_dir(installed: str) -> str:
+    """Return the state directory that :func:`render` put into a unit; empty if it names none."""
+    settings = read(installed)
+    if names := settings.get("StateDirectory"):
+        return f"/var/lib/{names[0]}"
+    first = next(iter(settings.get("ReadWritePaths", ())), "")
+    path = re.sub(r"\\(.)", r"\1", first.strip('"')).replace("%%", "%")
+    return path if path.startswith("/") else ""
+
+
 def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
     """Yield key, installed value and shipped value of each setting that differs.
 

@@ -1,0 +1,31 @@
+"""``hsmx-cluster``: the commands of ``flask cluster`` that work without the app. It never loads the app."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from functools import partial
+
+from flask import Flask
+from flask.cli import ScriptInfo
+
+from ..errors import ConfigError
+from . import host_app
+from .base import cluster
+
+
+def main(args: Sequence[str] | None = None) -> None:
+    """Run a command and exit."""
+    args = list(sys.argv[1:] if args is None else args)
+    if args == ["agent"]:  # an agent that was started here would never find the app
+        args.append("--help")
+    info = ScriptInfo(create_app=partial(_create_app, tuple(args)), set_debug_flag=False)
+    cluster.main(args, "hsmx-cluster", obj=info)
+
+
+def _create_app(args: Sequence[str]) -> Flask:
+    if host_app.needs_app(args):
+        raise ConfigError("This command needs the app.", f"Run it as: flask cluster {' '.join(args)}")
+    hangs = os.environ.pop(host_app.APP_HANGS, "")
+    return host_app.substitute(host_app.TOO_SLOW if hangs else None)

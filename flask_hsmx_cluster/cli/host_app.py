@@ -1,0 +1,222 @@
+"""Loads the host's app for a command. Commands that only need the agent get a substitute if it fails or hangs."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from traceback import extract_tb
+from typing import NoReturn
+
+import click
+from flask import Flask, current_app
+from flask.cli import ScriptInfo
+
+from .. import extension, worker
+from ..agent.config import AgentConfig
+from ..config import ConfigVars
+from ..errors import ClusterError, ConfigError, Finding
+from ..sentence import printable_only
+from ..settings.redaction import redacted, secrets_in
+from ..startup.config import LAST_GOOD, find_state_dir, read_saved
+from ..startup.loader import APP_TIMEOUT_S, Failure
+from ..values import Json
+from ..web.read_only import is_refusal
+
+#: The commands that work without the app, each with its subcommands.
+WITHOUT_APP = (
+    *("status", "check", "support", "events", "history", "incident", "graphs", "services", "promise", "preflight"),
+    *("create", "pairing-code", "join", "leave", "replace", "failover", "take-over", "maintenance", "settings"),
+    *("verify", "migrate", "agent restart", "agent repair", "agent uninstall"),
+    *("database prepare", "database unprepare", "database status", "database quarantine"),
+)
+#: Set for ``hsmx-cluster`` when it takes the place of a ``flask cluster`` whose app hangs.
+APP_HANGS = "HSMX_APP_HANGS"
+TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
+MAX_CAUSE_LENGTH = 300
+_SUBSTITUTE = "hsmx_cluster.substitute"
+_PACKAGE = Path(__file__).parents[1]
+_GUARD_REMEDY = (
+    "The app writes shared data as it starts, and this gateway is not active. Put that write under "
+    "`if flask_hsmx_cluster.may_write(db.session):`."
+)
+_LOGIN_REMEDY = (
+    "The app uses its database as it starts, so root and the agent's user must be able to log in as the app's role. "
+    "Map them to it in pg_ident.conf, as in step 5 of the installation, or put a password into the database's URL."
+)
+_REMEDY = (
+    "`flask routes` shows more. The agent's unit has the variables that the app needs from: "
+    "flask cluster agent install --environment-file FILE"
+)
+
+
+class AppNotLoaded(ConfigError):
+    """The host's code failed while the app was loaded."""
+
+    def __init__(self, failure: Failure) -> None:
+        remedy = _LOGIN_REMEDY if "Peer authentication failed" in failure.cause else _REMEDY
+        message = f"The app cannot be loaded: {failure.cause}."
+        super().__init__(message, _GUARD_REMEDY if failure.refused_write else remedy)
+        self.failure = failure
+
+
+@dataclass(frozen=True)
+class _Substitute:
+    """What a substitute app stands for.
+
+    :param config: the last good one; None if this user cannot read any.
+    :param failure: of the real app; None if it was not tried.
+    """
+
+    config: AgentConfig | None
+    failure: Failure | None
+
+
+def load(load_app: Callable[[], Flask]) -> Flask:
+    """Load the host's app.
+
+    :raises AppNotLoaded: names the failing line of the host's code.
+    """
+    try:
+        return load_app()
+    except (Exception, SystemExit) as error:
+        if _is_explained(error):
+            raise
+        raise AppNotLoaded(describe(error)) from error
+
+
+def _is_explained(error: BaseException) -> bool:
+    if isinstance(error, click.ClickException):
+        return "Traceback" not in error.message
+    return isinstance(error, ClusterError)
+
+
+def describe(error: BaseException) -> Failure:
+    """Return an error of loading as one line without secrets. Pages and e-mails show it."""
+    if isinstance(error, AppNotLoaded):
+        return error.failure
+    if _is_explained(error):
+        return Failure(_one_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
+    if isinstance(error, click.ClickException):
+        error = error.__context__ or error
+    refusal = next(filter(is_refusal, _causes(error)), None)
+    error = refusal or error
+    frames = [
+        frame
+        for frame in extract_tb(error.__traceback__)
+        if (path := Path(frame.filename)).exists()
+        and "site-packages" not in path.parts
+        and _PACKAGE not in path.parents
+    ]
+    place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
+    detail = _one_line(str(getattr(error, "orig", None) or error))  # SQLAlchemy's own text has the values
+    return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
+
+
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    for _depth in range(10):
+        if error is None:
+            return
+        yield error
+        error = error.__cause__ or error.__context__
+
+
+def _one_line(text: str) -> str:
+    line = redacted(text.strip().partition("\n")[0], secrets_in(dict(os.environ)))
+    return printable_only(line)[:MAX_CAUSE_LENGTH].rstrip(".")
+
+
+def needs_app(args: Sequence[str]) -> bool:
+    """Return whether the command with these arguments cannot work without the app."""
+    return " ".join(args[:1]) not in WITHOUT_APP and " ".join(args[:2]) not in WITHOUT_APP
+
+
+def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
+    """Return the app; None if it cannot be loaded. The command then runs in a substitute, or else gets the error."""
+    info = context.ensure_object(ScriptInfo)
+    state_dir = find_state_dir()
+    has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
+    optional = has_agent and not needs_app(args)
+    try:
+        with _time_limit(args) if optional else nullcontext():
+            return info.load_app()
+    except (Exception, SystemExit) as error:
+        # Help needs no app. Other commands get the same error, without running the host's code twice.
+        def fail(cause: BaseException = error) -> NoReturn:
+            raise cause
+
+        info.load_app = fail  # type: ignore[method-assign]
+        if optional:
+            with suppress(ConfigError):  # the app's own error says more
+                context.with_resource(substitute(describe(error)).app_context())
+        return None
+
+
+@contextmanager
+def _time_limit(args: Sequence[str]) -> Iterator[None]:
+    """Become ``hsmx-cluster`` if the block takes too long. No exception would end a wait inside a database driver."""
+    command = [*worker.command(__package__), *args]
+    timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+def substitute(failure: Failure | None) -> Flask:
+    """Return an app that has nothing but the extension, set up from the last good configuration."""
+    state_dir = find_state_dir()
+    saved = read_saved(state_dir, to_run=False)
+    app = Flask(__name__)
+    app.config[ConfigVars.STATE_DIR] = state_dir
+    app.config[ConfigVars.CONTROL_SOCKET] = os.environ.get(ConfigVars.CONTROL_SOCKET)
+    app.config[ConfigVars.FIRMWARE_VERSION] = "unknown"
+    if saved is not None:
+        app.config[ConfigVars.CONTROL_SOCKET] = saved.agent.control_socket
+        app.config[ConfigVars.FIRMWARE_VERSION] = saved.agent.firmware_version
+        app.config[ConfigVars.DATABASE_URL] = saved.agent.database_url
+        app.config[ConfigVars.NODE_NAME] = saved.agent.node_name
+    extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
+    if saved is not None:  # the support file looks there for secrets to remove
+        app.config.update({f"ENVIRONMENT_{name}": value for name, value in saved.variables.items()})
+    app.extensions[_SUBSTITUTE] = _Substitute(saved.agent if saved else None, failure)
+    if failure is not None:
+        click.echo(f"The app cannot be loaded: {failure.cause}. Going on with the agent in {state_dir}.", err=True)
+    return app
+
+
+def agent_config() -> AgentConfig:
+    """Return the agent's configuration: the app's, or without the app the last good one.
+
+    :raises ConfigError: there is neither.
+    """
+    substituted: _Substitute | None = current_app.extensions.get(_SUBSTITUTE)
+    if substituted is None:
+        return extension.agent_config()
+    if substituted.config is None:
+        raise ConfigError(
+            f"This command needs the app or {find_state_dir() / LAST_GOOD}, which is missing or cannot be read.",
+            f"Run it as root. The agent writes the file when it starts. Set {ConfigVars.STATE_DIR} if it is elsewhere.",
+        )
+    return substituted.config
+
+
+def findings(status: Json | None) -> list[Finding]:
+    """Return why the agent, or else this command, cannot load the app.
+
+    :param status: the agent's; None if it does not answer.
+    """
+    alarms = [alarm for alarm in (status or {}).get("alarms", ()) if alarm["key"].startswith("app_")]
+    if alarms:
+        return [Finding(alarm["key"], alarm["text"], alarm["remedy"]) for alarm in alarms]
+    substituted: _Substitute | None = current_app.extensions.get(_SUBSTITUTE)
+    if substituted is None or substituted.failure is None:
+        return []
+    error = AppNotLoaded(substituted.failure)
+    key = "app_writes_at_start" if substituted.failure.refused_write else "app_not_loaded"
+    return [Finding(key, error.message, error.remedy, blocking=substituted.failure != TOO_SLOW)]

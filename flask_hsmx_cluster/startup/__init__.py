@@ -1,0 +1,1 @@
+"""Starts the agent whether or not the host's app can be loaded."""

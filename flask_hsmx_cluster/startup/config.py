@@ -1,0 +1,94 @@
+"""What the app tells the agent, and the copies of it in the state directory."""
+
+from __future__ import annotations
+
+import logging
+import os
+import stat
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from ..agent.config import AgentConfig
+from ..errors import ConfigError, cause_of
+from ..installation import unit
+from ..linux import file_io
+from ..values import JsonConfig
+
+log = logging.getLogger(__name__)
+#: The configuration with which the agent last came up.
+LAST_GOOD = "last-good-config.json"
+#: The configuration that an agent has just loaded, and leaves to its successor.
+NEXT = "next-config.json"
+DEFAULT_STATE_DIR = "/var/lib/hsmx-cluster"
+MAX_FILE_BYTES = 16 * 1024 * 1024
+
+
+@dataclass(frozen=True)
+class AppConfig(JsonConfig):
+    """The result of loading the app. It may hold passwords.
+
+    :param variables: the environment variables that the app sets as it loads. Services and hooks inherit them.
+    """
+
+    agent: AgentConfig = field(repr=False)
+    variables: dict[str, str] = field(default_factory=dict, repr=False)
+
+    def save(self, name: str) -> None:
+        """Write a file that only the present user may read. The agent runs on if that fails."""
+        state_dir = Path(self.agent.state_dir)
+        if read_saved(state_dir, name) == self:
+            return
+        try:
+            file_io.write(state_dir / name, self.to_json())
+        except OSError as error:
+            log.warning("%s cannot be written: %s. The next start needs the app.", state_dir / name, cause_of(error))
+
+
+def find_state_dir() -> Path:
+    """Return the state directory without asking the app: from the environment, from the unit, or the default."""
+    if named := os.environ.get("HSMX_CLUSTER_STATE_DIR"):
+        return Path(named)
+    with suppress(OSError):
+        return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
+    return Path(DEFAULT_STATE_DIR)
+
+
+def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
+    """Return a saved configuration; None if there is none that this user can read and trust.
+
+    :param to_run: an agent will run its commands, so nobody but root and the present user may have written it.
+        Otherwise the directory's owner is trusted too: that user answers on the control socket anyway.
+    """
+    path = state_dir / name
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+            directory = state_dir.stat()
+            owners = {0, os.geteuid() if to_run else directory.st_uid}
+            _require_protected(directory, os.fstat(file.fileno()), owners)
+            config = AppConfig.from_json(file.read(MAX_FILE_BYTES).decode(errors="replace"))
+        if not state_dir.samefile(config.agent.state_dir):
+            raise ConfigError("it was saved in another directory")
+    except (FileNotFoundError, PermissionError):
+        return None
+    except (OSError, ConfigError, RecursionError) as error:
+        log.warning("%s is ignored: %s", path, error.message if isinstance(error, ConfigError) else cause_of(error))
+        return None
+    return config
+
+
+def take_next(state_dir: Path) -> AppConfig | None:
+    """Return the configuration that the previous agent left. It serves for one start."""
+    config = read_saved(state_dir, NEXT)
+    try:
+        (state_dir / NEXT).unlink()
+    except OSError:
+        return None
+    return config
+
+
+def _require_protected(directory: os.stat_result, file: os.stat_result, owners: set[int]) -> None:
+    if not stat.S_ISREG(file.st_mode):
+        raise ConfigError("it is not a regular file")
+    if any(entry.st_uid not in owners or entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for entry in (directory, file)):
+        raise ConfigError("another user could have written it")

@@ -1,0 +1,158 @@
+"""The process that loads the app for the agent, and what ``flask cluster agent`` tells the agent about it."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NoReturn
+
+from ..errors import ConfigError
+from ..linux import file_io
+from ..linux.clock import boot_time_s
+from ..values import JsonConfig
+from .config import AppConfig
+
+#: Environment variables that name inherited descriptors: of the agent's :class:`Launch`, and of a loader's report.
+LAUNCH_FD = "HSMX_AGENT_LAUNCH_FD"
+REPORT_FD = "HSMX_AGENT_REPORT_FD"
+#: How long the agent's start, and a command that needs no app, wait for the app, s. A restart has 15 s in all.
+APP_TIMEOUT_S = 8.0
+POLL_INTERVAL_S = 0.005
+#: A later attempt must not inherit the agent's priority.
+NICENESS = 10
+
+
+@dataclass(frozen=True)
+class Failure:
+    """Why the app cannot be loaded.
+
+    :param cause: the error and its place, without secrets and without a full stop.
+    :param refused_write: the write fence raised it.
+    """
+
+    cause: str
+    refused_write: bool = False
+
+
+@dataclass(frozen=True)
+class Report(JsonConfig):
+    """A loader's result: one of the two fields."""
+
+    config: AppConfig | None = None
+    failure: Failure | None = None
+
+    def send(self, descriptor: int) -> NoReturn:
+        """End the loader with this result. The app's threads and exit handlers must not keep it alive."""
+        try:
+            with os.fdopen(descriptor, "w") as file:
+                file.write(self.to_json())
+            sys.stdout.flush()
+            sys.stderr.flush()
+        finally:
+            os._exit(0)
+
+
+@dataclass(frozen=True)
+class Loader:
+    """A child process that loads the app. It stays a child when its parent becomes the agent.
+
+    :param descriptor: of the anonymous file for its report.
+    """
+
+    pid: int
+    descriptor: int
+
+    @classmethod
+    def fork(cls, load: Callable[[], Report]) -> Loader:
+        """Start one from ``flask cluster agent``. That saves a second start of Python."""
+        descriptor = file_io.memory_file("hsmx-cluster-report", inherited=True)
+        if pid := os.fork():
+            return cls(pid, descriptor)
+        try:
+            os.setpgid(0, 0)
+            load().send(descriptor)
+        finally:
+            os._exit(1)
+
+    @classmethod
+    def spawn(cls, launch: Launch) -> Loader:
+        """Start one from the agent.
+
+        :raises OSError: it cannot be started.
+        """
+        descriptor = file_io.memory_file("hsmx-cluster-report")
+        inherited = descriptor + 1  # only a copy under another number stays open across exec
+        try:
+            pid = os.posix_spawn(
+                launch.command[0],
+                launch.command,
+                {**launch.environment, REPORT_FD: str(inherited)},
+                file_actions=[(os.POSIX_SPAWN_DUP2, descriptor, inherited)],
+                setpgroup=0,
+            )
+        except OSError:
+            os.close(descriptor)
+            raise
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, pid, NICENESS)
+        return cls(pid, descriptor)
+
+    def poll(self) -> Report | None:
+        """Return its report, once; None while it runs."""
+        ended, status = os.waitpid(self.pid, os.WNOHANG)
+        if not ended:
+            return None
+        with os.fdopen(self.descriptor, errors="replace") as file:
+            file.seek(0)
+            try:
+                return Report.from_json(file.read())
+            except ConfigError:
+                return Report(failure=Failure(f"its process ended with status {os.waitstatus_to_exitcode(status)}"))
+
+    def wait(self, timeout_s: float) -> Report | None:
+        """Return its report; None if it still runs after that time."""
+        deadline = boot_time_s() + timeout_s
+        while (report := self.poll()) is None and boot_time_s() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+        return report
+
+    def kill(self) -> None:
+        """End it and its children. :meth:`poll` then reaps it."""
+        with suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+
+
+@dataclass(frozen=True)
+class Launch(JsonConfig):
+    """How the agent was started.
+
+    :param command: ``flask cluster agent``, as it was typed.
+    :param environment: of that command, before the app was loaded.
+    :param variables: see :class:`.AppConfig`.
+    :param failure: why the agent has the last good configuration.
+    :param loader: the agent has the last good configuration because this process is still loading the app.
+    """
+
+    command: tuple[str, ...]
+    environment: dict[str, str] = field(repr=False)
+    variables: dict[str, str] = field(repr=False)
+    failure: Failure | None = None
+    loader: Loader | None = None
+
+    @classmethod
+    def inherit(cls) -> Launch | None:
+        """Return what ``flask cluster agent`` left on a descriptor; None if the agent was started otherwise."""
+        descriptor = os.environ.pop(LAUNCH_FD, "")
+        if not descriptor.isdigit():
+            return None
+        with os.fdopen(int(descriptor)) as file:
+            return cls.from_json(file.read())
+
+    def repeat(self) -> NoReturn:
+        """Replace this process by the same command."""
+        os.execve(self.command[0], self.command, self.environment)

@@ -1,0 +1,173 @@
+"""Keeps trying to load the app while the agent runs with its last good configuration."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+
+from ..agent.manager import Manager
+from ..agent.scheduler import Periodic
+from ..alarms import Alarm
+from ..errors import ClusterError, PeerUnavailable, cause_of
+from ..linux.clock import boot_time_s
+from ..sentence import Sentence
+from ..values import Json
+from .config import NEXT, AppConfig
+from .loader import Failure, Launch, Loader, Report
+
+JOB = "load the app"
+POLL_INTERVAL_S = 1.0
+#: The pause after a failed attempt doubles between these, s.
+MIN_RETRY_INTERVAL_S = 2.0
+MAX_RETRY_INTERVAL_S = 30.0
+#: A loader is killed after this time, s. It doubles each time, because the app may be running a long migration.
+MIN_LOAD_TIMEOUT_S = 90.0
+MAX_LOAD_TIMEOUT_S = 3600.0
+#: Period of the job once the app has loaded, s.
+DONE_INTERVAL_S = 86400.0
+
+
+class StartupManager(Manager):
+    """Exists only in an agent that started without the app.
+
+    :param running: the configuration that this agent has.
+    :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
+    :param situation: returns this gateway and its peer, as the status has them.
+    :param clock: boot time, s.
+    """
+
+    def __init__(
+        self,
+        launch: Launch,
+        running: AppConfig,
+        restart: Callable[[], object],
+        situation: Callable[[], Json],
+        clock: Callable[[], float] = boot_time_s,
+    ) -> None:
+        self._launch = launch
+        self._running = running
+        self._restart = restart
+        self._situation = situation
+        self._clock = clock
+        self._failure = launch.failure
+        self._loader = launch.loader
+        self._loaded: AppConfig | None = None
+        self._restart_refusal: ClusterError | None = None
+        self._restarting = False
+        self._load_timeout_s = MIN_LOAD_TIMEOUT_S
+        self._retry_interval_s = MIN_RETRY_INTERVAL_S
+        self._kill_at = clock() + MIN_LOAD_TIMEOUT_S
+        self._killed = False
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (self._interval_s, self.advance)}
+
+    def advance(self) -> str:
+        """Take the next step: start a loader, collect its report, or restart with the new configuration."""
+        if self._loader is not None:
+            self._collect(self._loader)
+        elif self._loaded is None:
+            self._start_loader()
+        if self._loaded is None:
+            return "the app is loading" if self._loader else "the app cannot be loaded"
+        if self._loaded == self._running:
+            return "the app has loaded, and its configuration is unchanged"
+        try:
+            self._restart_once()
+        except ClusterError as error:
+            self._restart_refusal = error
+            self._back_off()
+            return f"waits: {error.message}"
+        return "the agent restarts with the app's configuration"
+
+    def stop(self) -> None:
+        """End the loader. If the agent ends for the app's new configuration, pass that to the next agent."""
+        if (loader := self._loader) is not None:
+            loader.kill()
+        if self._restarting and self._loaded is not None:
+            self._loaded.save(NEXT)  # a slow app would be late for the next start, too
+            if "NOTIFY_SOCKET" not in os.environ:  # without systemd, nothing may start the next agent
+                self._launch.repeat()
+
+    def alarms(self) -> Iterator[Alarm]:
+        if self._loaded is None:
+            yield _not_loaded(self._failure)
+        elif (refusal := self._restart_refusal) is not None:
+            yield Alarm(
+                "app_changed",
+                "warning",
+                Sentence(
+                    "The app's configuration has changed, and the agent waits to restart: %(why)s", why=refusal.message
+                ),
+                Sentence("The agent retries automatically. To restart it now, run `flask cluster agent restart`."),
+            )
+
+    def _restart_once(self) -> None:
+        if self._restarting:
+            return
+        situation = self._situation()
+        if situation["node"]["role"] == "active" and (situation["peer"] or {}).get("role") == "unknown":
+            # The addresses would last only one ordinary lease.
+            raise PeerUnavailable(Sentence("The other gateway is unreachable."))
+        self._restart()
+        self._restarting = True
+
+    def _interval_s(self) -> float:
+        if self._loader is not None:
+            return POLL_INTERVAL_S
+        return DONE_INTERVAL_S if self._loaded == self._running else self._retry_interval_s
+
+    def _start_loader(self) -> None:
+        self._back_off()
+        self._kill_at = self._clock() + self._load_timeout_s
+        self._killed = False
+        try:
+            self._loader = Loader.spawn(self._launch)
+        except OSError as error:
+            self._failure = Failure(f"{self._launch.command[0]}: {cause_of(error)}")
+
+    def _back_off(self) -> None:
+        self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
+
+    def _collect(self, loader: Loader) -> None:
+        if (report := loader.poll()) is not None:
+            self._loader = None
+            self._accept(report)
+        elif not self._killed and self._clock() >= self._kill_at:
+            loader.kill()
+            self._killed = True
+            self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
+
+    def _accept(self, report: Report) -> None:
+        self._loaded = report.config
+        self._failure = None if self._killed else report.failure
+
+
+def _not_loaded(failure: Failure | None) -> Alarm:
+    """Return the alarm for a failure; with None, for an app that is slow or hangs."""
+    if failure is None:
+        return Alarm(
+            "app_not_loaded",
+            "warning",
+            Sentence("The app has not finished loading. The agent runs with its last good configuration."),
+            Sentence("If this lasts, find out what the app waits for as it starts. The agent retries automatically."),
+        )
+    if failure.refused_write:
+        return Alarm(
+            "app_writes_at_start",
+            "warning",
+            Sentence(
+                "The app writes shared data as it starts, so it cannot start on a passive gateway: %(why)s. The agent "
+                "runs with its last good configuration.",
+                why=failure.cause,
+            ),
+            Sentence("In the app, put that write under `if flask_hsmx_cluster.may_write(db.session):`."),
+        )
+    return Alarm(
+        "app_not_loaded",
+        "warning",
+        Sentence(
+            "The app cannot be loaded: %(why)s. The agent runs with its last good configuration.", why=failure.cause
+        ),
+        Sentence("Repair the app, or what it needs as it starts. The agent retries automatically."),
+    )

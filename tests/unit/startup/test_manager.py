@@ -1,0 +1,143 @@
+"""An agent that started without the app: it says why, tries again, and takes the app's configuration."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.startup.config import AppConfig, take_next
+from flask_hsmx_cluster.startup.loader import REPORT_FD, Failure, Launch, Report
+from flask_hsmx_cluster.startup.manager import JOB, MIN_LOAD_TIMEOUT_S, StartupManager
+
+#: Stands for ``flask cluster agent``: it reports what a file holds, or else hangs.
+LOADER = f"""
+import os, sys, time
+if not os.path.exists(sys.argv[1]):
+    time.sleep(60)
+os.write(int(os.environ[{REPORT_FD!r}]), open(sys.argv[1], "rb").read())
+sys.exit(3)
+"""
+
+
+@dataclass
+class Agent:
+    """The manager, and what it sees of its agent."""
+
+    directory: Path
+    now: float = 0.0
+    peer_role: str = "passive"
+    refusal: RequestRefused | None = None
+    restarts: int = 0
+    manager: StartupManager = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.running = AppConfig(AgentConfig(str(self.directory), "/agent.sock", "1"))
+        self.changed = AppConfig(replace(self.running.agent, firmware_version="2"))
+        self.report = self.directory / "report"
+        launch = Launch((sys.executable, "-S", "-c", LOADER, str(self.report)), {}, {}, Failure("KeyError: 'a'"))
+        self.manager = StartupManager(launch, self.running, self.restart, self.situation, lambda: self.now)
+
+    def restart(self) -> None:
+        if self.refusal:
+            raise self.refusal
+        self.restarts += 1
+
+    def situation(self) -> dict[str, dict[str, str]]:
+        return {"node": {"role": "active"}, "peer": {"role": self.peer_role}}
+
+    def attempt(self, report: Report | None = None) -> None:
+        """Run the job until a loader has ended."""
+        if report is not None:
+            self.report.write_text(report.to_json())
+        deadline = time.monotonic() + 50
+        while self.manager.advance() == "the app is loading":
+            assert time.monotonic() < deadline
+            time.sleep(0.005)
+
+    def alarms(self) -> dict[str, str]:
+        return {alarm.key: f"{alarm.text} {alarm.remedy}" for alarm in self.manager.alarms()}
+
+    def interval_s(self) -> float:
+        period, _work = self.manager.periodic_jobs()[JOB]
+        assert callable(period)
+        return period()
+
+
+@pytest.fixture
+def agent(tmp_path: Path) -> Agent:
+    return Agent(tmp_path)
+
+
+def test_the_alarm_has_the_latest_cause_and_names_the_guard(agent: Agent) -> None:
+    assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
+    agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
+    assert list(agent.alarms()) == ["app_writes_at_start"]
+    assert "may_write" in agent.alarms()["app_writes_at_start"]
+
+
+def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Agent) -> None:
+    agent.report.write_text("")
+    agent.attempt()
+    assert "ended with status 3" in agent.alarms()["app_not_loaded"]
+
+
+def test_attempts_become_rarer_up_to_a_limit(agent: Agent) -> None:
+    intervals = []
+    for _ in range(5):
+        agent.attempt(Report(failure=Failure("broken")))
+        intervals.append(agent.interval_s())
+    assert intervals == [4, 8, 16, 30, 30]
+
+
+def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: Agent) -> None:
+    agent.attempt(Report(agent.running))
+    agent.manager.stop()
+    assert not agent.alarms()
+    assert agent.restarts == 0
+    assert take_next(agent.directory) is None
+
+
+def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent) -> None:
+    agent.manager.advance()
+    agent.now += MIN_LOAD_TIMEOUT_S
+    agent.attempt()
+    assert "has not finished loading" in agent.alarms()["app_not_loaded"]
+    agent.report.write_text(Report(agent.running).to_json())
+    agent.manager.advance()
+    agent.now += 1.5 * MIN_LOAD_TIMEOUT_S
+    agent.attempt()
+    assert not agent.alarms()
+
+
+@pytest.mark.parametrize("systemd", [True, False])
+def test_a_changed_app_is_left_to_the_next_agent(agent: Agent, systemd: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    started = []
+    monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
+    monkeypatch.setattr(os, "environ", {"NOTIFY_SOCKET": ""} if systemd else {})
+    agent.attempt(Report(agent.changed))
+    agent.manager.advance()
+    agent.manager.stop()
+    assert agent.restarts == 1
+    assert take_next(agent.directory) == agent.changed
+    assert started == ([] if systemd else [sys.executable])
+
+
+def test_the_restart_waits_while_it_could_cost_the_addresses(agent: Agent) -> None:
+    agent.peer_role = "unknown"
+    agent.attempt(Report(agent.changed))
+    assert "unreachable" in agent.alarms()["app_changed"]
+    agent.peer_role = "passive"
+    agent.refusal = RequestRefused("A failover is in progress.")
+    agent.manager.advance()
+    assert "in progress" in agent.alarms()["app_changed"]
+    assert agent.restarts == 0
+    agent.refusal = None
+    agent.manager.advance()
+    assert agent.restarts == 1

@@ -1,0 +1,214 @@
+"""The agent's start and the operator's commands while the host's app fails or hangs."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner, Result
+from flask import Flask
+from flask.cli import FlaskGroup
+from psycopg.errors import ReadOnlySqlTransaction
+from sqlalchemy.exc import InternalError, OperationalError
+
+from flask_hsmx_cluster import failover_requested
+from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.cli import agent as agent_cli
+from flask_hsmx_cluster.cli import console, host_app
+from flask_hsmx_cluster.installation import checks
+from flask_hsmx_cluster.replication import commands
+from flask_hsmx_cluster.replication.prepare import Removal
+from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
+from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
+
+from .fake_agent import FakeAgent
+
+URL = "postgresql+psycopg://hsmx:password-in-url@/hsmx"
+# The tests' process has threads, which ``flask cluster agent`` has not.
+pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning")
+
+
+@pytest.fixture(autouse=True)
+def last_good(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AppConfig:
+    monkeypatch.setenv("HSMX_CLUSTER_STATE_DIR", str(tmp_path))
+    for module in (host_app, agent_cli):  # a test may stand still for seconds
+        monkeypatch.setattr(module, "APP_TIMEOUT_S", 120)
+    agent = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "last good", database_url=URL)
+    config = AppConfig(agent, {"FIRMWARE_MODE": "saved"})
+    config.save(LAST_GOOD)
+    return config
+
+
+def broken() -> Flask:
+    raise KeyError("FIRMWARE_KEY")
+
+
+def writes() -> Flask:
+    refusal = ReadOnlySqlTransaction("This gateway is not the active one: started is shared data\nHINT: none")
+    try:
+        raise InternalError("UPDATE started SET pin = %s", ("1234",), refusal)
+    except InternalError:
+        sys.exit(1)  # as Flask-Migrate does
+
+
+def flask(create_app: Callable[[], Flask], *arguments: str) -> Result:
+    return CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", *arguments])
+
+
+def hsmx_cluster(*arguments: str) -> Result:
+    return CliRunner().invoke(click.Command("", callback=lambda: console.main(arguments)))
+
+
+@pytest.fixture
+def start(
+    monkeypatch: pytest.MonkeyPatch,
+) -> Callable[[Callable[[], Flask]], tuple[AgentConfig, Launch, dict[str, str]]]:
+    """Return what runs ``flask cluster agent`` up to the exec, and returns what the agent would get."""
+
+    def start(create_app: Callable[[], Flask]) -> tuple[AgentConfig, Launch, dict[str, str]]:
+        environment: dict[str, str] = {}
+        monkeypatch.setattr(os, "execve", lambda _path, _arguments, given: environment.update(given))
+        result = flask(create_app, "agent")
+        assert result.exit_code == 0, result.output
+        with open(int(environment[agent_cli.CONFIG_FD])) as config, open(int(environment[LAUNCH_FD])) as launch:
+            return AgentConfig.from_json(config.read()), Launch.from_json(launch.read()), environment
+
+    return start
+
+
+def test_the_agent_prefers_the_app_and_inherits_its_variables(start: Any, make_app: Any) -> None:
+    def create_app() -> Flask:
+        os.environ["FIRMWARE_MODE"] = "loaded"
+        return make_app()
+
+    config, launch, environment = start(create_app)
+    assert config.firmware_version == "5.2.03"
+    assert (launch.failure, launch.loader) == (None, None)
+    assert environment["FIRMWARE_MODE"] == "loaded"
+    assert "FIRMWARE_MODE" not in launch.environment
+
+
+@pytest.mark.parametrize(
+    ("create_app", "cause"),
+    [
+        (broken, f"KeyError: 'FIRMWARE_KEY' ({__file__}, line"),
+        (lambda: sys.exit("settings are missing"), "SystemExit: settings are missing"),
+        (lambda: os._exit(9), "its process ended with status 9"),
+        (lambda: Flask("without the extension"), "HSMXCluster is not set up"),
+        (writes, "started is shared data"),
+    ],
+    ids=["exception", "exit", "crash", "no extension", "write"],
+)
+def test_the_agent_gets_the_last_good_configuration_and_the_cause(
+    start: Any, last_good: AppConfig, create_app: Any, cause: str
+) -> None:
+    config, launch, environment = start(create_app)
+    assert config == last_good.agent
+    assert cause in launch.failure.cause
+    assert launch.failure.refused_write == (create_app is writes)
+    assert environment["FIRMWARE_MODE"] == "saved"
+
+
+def test_the_agent_inherits_the_loader_of_an_app_that_hangs(
+    start: Any, last_good: AppConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(agent_cli, "APP_TIMEOUT_S", 0.0)
+    config, launch, _ = start(lambda: time.sleep(60))
+    assert config == last_good.agent
+    assert launch.loader.poll() is None
+    launch.loader.kill()
+    assert launch.loader.wait(50).failure.cause == "its process ended with status -9"
+
+
+def test_a_configuration_that_the_previous_agent_loaded_needs_no_app(start: Any, last_good: AppConfig) -> None:
+    last_good.save(NEXT)
+    assert start(broken)[1].failure is None
+    assert start(broken)[1].failure is not None
+
+
+def test_the_agent_does_not_start_from_a_file_that_others_may_write(tmp_path: Path) -> None:
+    (tmp_path / LAST_GOOD).chmod(0o666)
+    result = flask(broken, "agent")
+    assert result.exit_code == 1
+    assert "The app cannot be loaded: KeyError" in result.stderr
+
+
+def test_a_cause_has_no_password_and_no_values(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MAIL_PASSWORD", "from-the-environment")
+    error = OperationalError("SELECT %s", ("a value",), Exception(f"{URL} and from-the-environment fail\nline 2"))
+    assert host_app.describe(error).cause == (
+        "OperationalError: postgresql+psycopg://[redacted]@/hsmx and [redacted] fail"
+    )
+
+
+def test_a_refused_login_names_the_step_that_allows_it() -> None:
+    def create_app() -> Flask:
+        raise OperationalError(None, None, Exception('FATAL:  Peer authentication failed for user "firmware"'))
+
+    assert "pg_ident.conf" in flask(create_app, "agent", "install").stderr
+
+
+@pytest.mark.parametrize("run", [hsmx_cluster, lambda *words: flask(broken, *words)], ids=["console", "flask"])
+@pytest.mark.parametrize("words", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
+def test_a_command_works_without_the_app(formed: FakeAgent, run: Any, words: str) -> None:
+    result = run(*words.split(), "--json")
+    assert result.exit_code == 0, result.output
+    assert json.loads(result.stdout)
+    assert ("KeyError: 'FIRMWARE_KEY'" in result.stderr) == (run is not hsmx_cluster)
+
+
+def test_a_command_uses_the_app_if_it_loads(formed: FakeAgent, app: Flask) -> None:
+    senders = []
+    with failover_requested.connected_to(lambda sender, **_: senders.append(sender)):
+        assert flask(lambda: app, "failover").exit_code == 0
+    assert senders == [app]
+
+
+def test_a_command_needs_only_the_socket(formed: FakeAgent, tmp_path: Path) -> None:
+    (tmp_path / LAST_GOOD).unlink()
+    assert flask(broken, "status").exit_code == 0
+    assert LAST_GOOD in hsmx_cluster("check").stderr
+
+
+@pytest.mark.parametrize("words", ["coverage", "agent install", "watch --once"])
+def test_a_command_that_needs_the_app_says_so(words: str) -> None:
+    assert f"Run it as: flask cluster {words}" in hsmx_cluster(*words.split()).stderr
+    assert "Error: The app cannot be loaded" in flask(broken, *words.split()).stderr
+
+
+def test_unprepare_finds_the_database_without_the_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = []
+    monkeypatch.setattr(commands, "unprepare", lambda *given: calls.append(given) or Removal((), (), False))
+    assert hsmx_cluster("database", "unprepare").exit_code == 0
+    assert calls == [(None, URL, tmp_path / "database.json", False)]
+
+
+def test_the_check_names_the_guard_for_a_write_at_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks, "STEPS", {"firmware": checks.STEPS["firmware"]})
+    monkeypatch.setattr(checks, "check_packages", lambda _here: [])
+    result = flask(writes, "check", "--json")
+    (finding,) = json.loads(result.stdout)["findings"]
+    assert result.exit_code == 1
+    assert finding["key"] == "app_writes_at_start"
+    assert "may_write" in finding["remedy"]
+    assert "1234" not in result.output
+
+
+@pytest.mark.slow
+def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_path: Path) -> None:
+    (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
+    code = (
+        "import flask.cli; from flask_hsmx_cluster.cli import host_app; host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
+    )
+    command = [sys.executable, "-c", code, "--app", str(tmp_path / "hanging.py"), "cluster", "status", "--json"]
+    result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
+    assert json.loads(result.stdout)["node"]["role"] == "active"
+    assert "it takes more than" in result.stderr
