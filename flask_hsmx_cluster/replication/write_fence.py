@@ -4,7 +4,8 @@ The lease is a row (:mod:`.schema`) that the agent renews together with the addr
 guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no trigger of
 its parent). Apply workers write in the replica role, which fires no such trigger.
 
-The guard also throttles writers while the peer lags (:mod:`.commit_mode`).
+The guard also throttles writers while the peer lags (:mod:`.commit_mode`), and admits seeding that changes nothing
+(:mod:`.seeding`).
 """
 
 from __future__ import annotations

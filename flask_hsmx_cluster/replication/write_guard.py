@@ -1,0 +1,27 @@
+"""Lets the host's code ask whether the write fence is open."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sqlalchemy import Connection, Engine, text
+
+_INSTALLED = text("SELECT to_regprocedure('hsmx_cluster.writable()') IS NOT NULL")
+_WRITABLE = text("SELECT hsmx_cluster.writable()")
+
+
+def may_write(bind: Any) -> bool:
+    """Return whether shared rows can be written now: this gateway is the active one, or is in no cluster.
+
+    It asks the database, so it works before ``init_app`` and without the agent.
+
+    :param bind: an SQLAlchemy session, connection or engine.
+    """
+    if isinstance(bind, Connection):
+        if bind.dialect.name != "postgresql":
+            return True
+        return not bind.scalar(_INSTALLED) or bool(bind.scalar(_WRITABLE))
+    if not isinstance(bind, Engine):
+        return may_write(bind.get_bind())
+    with bind.connect() as connection:  # its own, so that the caller's session is not left in a transaction
+        return may_write(connection)

@@ -1,0 +1,124 @@
+"""Seeding on a passive gateway: what changes no row passes, and nothing else is committed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from psycopg import errors
+from sqlalchemy import create_engine
+from sqlalchemy.orm import Session
+
+from flask_hsmx_cluster import may_write
+from flask_hsmx_cluster.replication import write_fence
+
+from .conftest import Pair
+from .side import NODE_IDS, Side
+from .tables import SCOPE, TABLES, client, contents
+from .test_write_fence import fill
+
+#: Each finds the row with the key 1 there, and would add any other.
+SEEDS = (
+    "INSERT INTO t VALUES ({0}, 'seed') ON CONFLICT DO NOTHING",
+    "insert into bulk values (1), ({0})\non conflict (id) do nothing returning id",
+    "INSERT INTO t SELECT {0} WHERE NOT EXISTS (SELECT FROM t WHERE id = {0})",
+    "INSERT INTO bulk (id) SELECT {0} EXCEPT SELECT id FROM bulk",
+    "INSERT INTO t VALUES ({0}, 'old') ON CONFLICT (id) DO UPDATE SET v = excluded.v WHERE t.v <> excluded.v",
+    "MERGE INTO t USING (VALUES ({0})) AS seed (id) ON t.id = seed.id WHEN NOT MATCHED THEN INSERT VALUES (seed.id)",
+    "INSERT INTO part VALUES ({0}) ON CONFLICT DO NOTHING",
+    "INSERT INTO part_low VALUES ({0}) ON CONFLICT DO NOTHING",
+    "INSERT INTO some_columns VALUES ({0}) ON CONFLICT DO NOTHING",
+    "INSERT INTO some_rows VALUES ('shared', {0}) ON CONFLICT DO NOTHING",
+    "SELECT seed({0})",
+)
+PRESENT = SEEDS[0].format(1)
+MISSING = SEEDS[0].format(2)
+AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
+
+
+@pytest.fixture
+def passive(pair: Pair) -> Iterator[Side]:
+    function = """CREATE FUNCTION seed(int) RETURNS void LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO t VALUES ($1) ON CONFLICT DO NOTHING; END'"""
+    side = Side(pair.a, *NODE_IDS, SCOPE, TABLES + function)
+    fill(side)
+    yield side
+    side.close()
+
+
+def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
+    before = contents(passive)
+    with client(passive) as connection:
+        for seed in SEEDS:
+            with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one"):
+                connection.execute(seed.format(2).encode())
+            connection.execute(seed.format(1).encode())
+        with connection.transaction():
+            connection.execute("INSERT INTO local (v) VALUES ('own')")
+            for seed in SEEDS:
+                connection.execute(seed.format(1).encode())
+            connection.execute(AT_ONCE)
+    assert contents(passive) == before
+
+
+def test_no_transaction_commits_a_row_beside_its_seeding(passive: Side) -> None:
+    before = contents(passive)
+    for statements in (
+        [AT_ONCE, MISSING],
+        [PRESENT, AT_ONCE, MISSING],
+        [MISSING, "SAVEPOINT s", PRESENT, "ROLLBACK TO s"],
+        ["SAVEPOINT s", MISSING, "RELEASE s", PRESENT],
+        [MISSING, "SET TRANSACTION READ ONLY"],
+        [f"{PRESENT}; UPDATE t SET v = 'new'"],
+        [f"{PRESENT}; DELETE FROM part"],
+        [f"{PRESENT}; TRUNCATE t"],
+        [f"WITH gone AS (DELETE FROM bulk) {PRESENT}"],
+        ["INSERT INTO t VALUES (1, 'new') ON CONFLICT (id) DO UPDATE SET v = excluded.v"],
+    ):
+        with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction), connection.transaction():
+            for statement in statements:
+                connection.execute(statement.encode())
+    assert contents(passive) == before
+
+
+def test_other_statements_are_refused_before_they_lock_a_row(passive: Side) -> None:
+    with client(passive, autocommit=False) as connection:
+        for statement in (
+            "INSERT INTO t VALUES (2)",
+            "UPDATE t SET v = 'new' WHERE id = 1",
+            "DELETE FROM t WHERE id = 1",
+        ):
+            connection.execute(PRESENT)
+            with pytest.raises(errors.ReadOnlySqlTransaction):
+                connection.execute(statement.encode())
+            connection.rollback()
+
+
+def test_nothing_is_admitted_while_changes_are_not_counted(passive: Side) -> None:
+    uncounted = passive.server.connect(options="-c track_counts=off")
+    with uncounted, pytest.raises(errors.ReadOnlySqlTransaction):
+        uncounted.execute(MISSING)
+
+
+def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: Side) -> None:
+    with client(passive, autocommit=False) as connection:
+        connection.execute(MISSING)
+        passive.promote(1)
+        with pytest.raises(errors.ReadOnlySqlTransaction):
+            connection.commit()
+
+
+def test_may_write_follows_the_lease(passive: Side, pair: Pair) -> None:
+    engine = create_engine("postgresql+psycopg://", creator=lambda: client(passive, autocommit=False))
+    outside = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
+    with Session(engine) as session, engine.connect() as connection:
+        binds = (engine, session, connection)
+        assert not any(map(may_write, binds))
+        passive.promote(1)
+        assert all(map(may_write, binds))
+        write_fence.revoke(passive.connection)
+        assert not any(map(may_write, binds))
+        assert not session.in_transaction()
+    assert may_write(outside)
+    for each in (engine, outside):
+        each.dispose()
