@@ -1,0 +1,196 @@
+"""Keeps server-side sessions in a shared table working on the passive gateway, which cannot write that table.
+
+Changes to a session wait in an encrypted cookie instead. The first gateway that can write stores them.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from flask import Flask, Request, Response, appcontext_pushed, request
+from flask.json.tag import TaggedJSONSerializer
+from flask.sessions import SecureCookieSessionInterface, SessionInterface, SessionMixin
+from sqlalchemy.exc import SQLAlchemyError
+from werkzeug.local import LocalProxy
+
+from ..extension import state
+from ..replication.write_guard import may_write
+from .read_only import is_refusal
+
+if TYPE_CHECKING:
+    from cryptography.fernet import Fernet
+
+#: Appended to the name of the host's session cookie.
+COOKIE_SUFFIX = "_hsmx_pending"
+#: A session ends if its changes are not stored within this time, s. The server cannot revoke a cookie.
+MAX_AGE_S = 3600
+#: Browsers drop a cookie of more than 4096 bytes, its name included.
+MAX_COOKIE_BYTES = 3900
+#: The key of the WSGI environment for :class:`_Opened`.
+_OPENED = "hsmx_cluster.session"
+
+
+@dataclass(frozen=True)
+class _Opened:
+    """How a request's session was opened, if the host's interface did not do it alone.
+
+    :param pending_since: when its oldest pending change was made, s since the epoch; None if it has none.
+    :param ended: the browser's cookies name a session that is over.
+    """
+
+    pending_since: int | None = None
+    ended: bool = False
+
+
+def register(app: Flask) -> None:
+    """Wrap the app's session interface before a request uses it. The host may set it after ``init_app``."""
+    appcontext_pushed.connect(_wrap, app)
+
+
+def _wrap(app: Flask, **_extra: Any) -> None:
+    interface = app.session_interface
+    if not isinstance(interface, (SecureCookieSessionInterface, _PendingChanges)):
+        app.session_interface = _PendingChanges(lambda: interface)  # type: ignore[assignment]
+
+
+class _PendingChanges(LocalProxy[SessionInterface]):
+    """The host's session interface, with a cookie for what the write fence refuses."""
+
+    #: The last save was refused. The next one asks first: Flask-Session spends a second on retries.
+    _refused = False
+
+    def open_session(self, app: Flask, request: Request) -> SessionMixin | None:
+        host = self._get_current_object()
+        token = request.cookies.get(_cookie_name(app, host))
+        pending = _decrypt(app, token) if token else None
+        ended = bool(token) and pending is None  # it may have held a logout
+        try:
+            session = host.open_session(app, _without_cookies(app, request) if ended else request)
+        except Exception as error:
+            if not is_refusal(error):
+                raise
+            _roll_back()
+            ended = True  # the host has tried to delete an expired session
+            pending = None
+            session = host.open_session(app, _without_cookies(app, request))
+        if ended:
+            request.environ[_OPENED] = _Opened(ended=True)
+        elif pending is not None and session is not None:
+            since, changed, removed = pending
+            session.update(changed)
+            for key in removed:
+                session.pop(key, None)
+            request.environ[_OPENED] = _Opened(since)
+        return session
+
+    def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
+        host = self._get_current_object()
+        opened: _Opened | None = request.environ.get(_OPENED)
+        if opened is not None and opened.ended:
+            response.delete_cookie(host.get_cookie_name(app), **_cookie_options(app, host))
+        if self._refused and not _is_writable() and _defer(app, host, session, response):
+            return
+        try:
+            host.save_session(app, session, response)
+        except Exception as error:
+            if not is_refusal(error):
+                raise
+            _roll_back()
+            object.__setattr__(self, "_refused", True)
+            if not _defer(app, host, session, response):
+                raise
+            return
+        if self._refused:
+            object.__setattr__(self, "_refused", False)
+        if opened is not None:
+            response.delete_cookie(_cookie_name(app, host), **_cookie_options(app, host))
+
+
+def _defer(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:
+    """Put the session's differences from the stored one into the cookie; return False if they do not fit."""
+    opened: _Opened = request.environ.get(_OPENED, _Opened())
+    if session.accessed:
+        response.vary.add("Cookie")
+    if not session.modified and not opened.ended:
+        return True
+    reopened = host.open_session(app, _without_cookies(app, request) if opened.ended else request)
+    stored = {} if reopened is None else dict(reopened)
+    changed = {key: value for key, value in session.items() if key not in stored or stored[key] != value}
+    removed = [key for key in stored if key not in session]
+    if not changed and not removed:
+        response.delete_cookie(_cookie_name(app, host), **_cookie_options(app, host))
+        return True
+    token = _encrypt(app, opened.pending_since or int(time.time()), changed, removed)
+    if token is None:
+        return False
+    expires = host.get_expiration_time(app, session)
+    response.set_cookie(_cookie_name(app, host), token, expires=expires, **_cookie_options(app, host))
+    return True
+
+
+def _encrypt(app: Flask, since: int, changed: dict[str, Any], removed: list[str]) -> str | None:
+    if not app.secret_key:
+        return None
+    try:
+        text = TaggedJSONSerializer().dumps([since, changed, removed])
+    except TypeError:  # the host's serializer knows more types
+        return None
+    token = _cipher(app).encrypt_at_time(text.encode(), since).decode()
+    return token if len(token) <= MAX_COOKIE_BYTES else None
+
+
+def _decrypt(app: Flask, token: str) -> tuple[int, dict[str, Any], list[str]] | None:
+    from cryptography.fernet import InvalidToken
+
+    if not app.secret_key:
+        return None
+    max_age_s = min(MAX_AGE_S, int(app.permanent_session_lifetime.total_seconds()))
+    try:
+        since, changed, removed = TaggedJSONSerializer().loads(_cipher(app).decrypt(token.encode(), max_age_s).decode())
+    except InvalidToken:
+        return None
+    return since, changed, removed
+
+
+def _cipher(app: Flask) -> Fernet:
+    from cryptography.fernet import Fernet  # few web workers ever need it
+
+    secret = app.secret_key or b""
+    key = hmac.digest(secret.encode() if isinstance(secret, str) else secret, COOKIE_SUFFIX.encode(), "sha256")
+    return Fernet(base64.urlsafe_b64encode(key))
+
+
+def _cookie_name(app: Flask, host: SessionInterface) -> str:
+    return host.get_cookie_name(app) + COOKIE_SUFFIX
+
+
+def _cookie_options(app: Flask, host: SessionInterface) -> dict[str, Any]:
+    return {
+        "domain": host.get_cookie_domain(app),
+        "path": host.get_cookie_path(app),
+        "secure": host.get_cookie_secure(app),
+        "httponly": host.get_cookie_httponly(app),
+        "samesite": host.get_cookie_samesite(app),
+    }
+
+
+def _without_cookies(app: Flask, request: Request) -> Request:
+    return app.request_class({**request.environ, "HTTP_COOKIE": ""}, populate_request=False)
+
+
+def _is_writable() -> bool:
+    """Return False if the database says that it refuses shared writes."""
+    database = state().database
+    try:
+        return database is None or may_write(database.engine)
+    except (SQLAlchemyError, KeyError):  # KeyError: Flask-SQLAlchemy has no default bind
+        return True
+
+
+def _roll_back() -> None:
+    if (session := getattr(state().database, "session", None)) is not None:
+        session.rollback()

@@ -1,0 +1,160 @@
+"""Flask-Session in a shared table, on a gateway whose write fence is closed."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+from flask import Flask, request, session
+from flask.sessions import SecureCookieSessionInterface
+from flask_sqlalchemy import SQLAlchemy
+from psycopg.errors import ReadOnlySqlTransaction
+from sqlalchemy import event, text
+from sqlalchemy.exc import InternalError
+
+from flask_hsmx_cluster.web import sessions
+
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+
+flask_session = pytest.importorskip("flask_session")
+pytestmark = pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow:DeprecationWarning")
+PENDING = f"session{sessions.COOKIE_SUFFIX}"
+
+
+@dataclass
+class Gateway:
+    """An app, with a write fence for its SQLite."""
+
+    app: Flask
+    db: SQLAlchemy
+    active: bool = True
+    refused: list[str] = field(default_factory=list)
+
+    def fence(self, _connection: Any, _cursor: Any, statement: str, *_rest: Any) -> None:
+        if not self.active and not statement.startswith("SELECT"):
+            self.refused.append(statement)
+            raise InternalError(statement, None, ReadOnlySqlTransaction("This gateway is not the active one: sessions"))
+
+    def execute(self, statement: str) -> None:
+        with self.app.app_context(), self.db.engine.begin() as connection:
+            connection.execute(text(statement))
+
+
+@pytest.fixture
+def gateway(make_app: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
+    db = SQLAlchemy()
+    uri = f"sqlite:///{tmp_path}/db"
+    app = make_app(db=db, SQLALCHEMY_DATABASE_URI=uri, SESSION_TYPE="sqlalchemy", SESSION_SQLALCHEMY=db)
+    db.init_app(app)
+    flask_session.Session(app)
+    app.add_url_rule("/login", "login", lambda: session.update(user=request.args["name"]) or "welcome")
+    app.add_url_rule("/logout", "logout", lambda: session.clear() or "bye")
+    app.add_url_rule("/me", "me", lambda: session.get("user", "nobody"))
+    gateway = Gateway(app, db)
+    monkeypatch.setattr(sessions, "may_write", lambda _engine: gateway.active)
+    monkeypatch.setattr("flask_session._utils.time", type("NoPause", (), {"sleep": lambda _s: None}))
+    with app.app_context():
+        engine = db.engine
+    event.listen(engine, "before_cursor_execute", gateway.fence)
+    yield gateway
+    engine.dispose()
+
+
+def test_a_form_can_be_opened_and_sent_on_the_passive_gateway(gateway: Gateway) -> None:
+    gateway.active = False
+    client = gateway.app.test_client()
+    page = client.get(f"{PREFIX}/")
+    token = re.search(r'name="csrf_token"[^>]* value="([^"]+)"', page.text)
+    assert page.status_code == 200
+    assert token is not None
+    assert client.post(f"{PREFIX}/failover", data={"csrf_token": token[1]}).status_code == 303
+
+
+def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Gateway) -> None:
+    gateway.active = False
+    client = gateway.app.test_client()
+    assert client.get("/login?name=anna").status_code == 200
+    assert client.get("/me").text == "anna"
+    gateway.active = True
+    assert client.get("/me").text == "anna"
+    assert client.get_cookie(PENDING) is None
+    assert client.get("/me").text == "anna"
+
+
+def test_a_stored_session_needs_no_cookie_and_is_refused_only_once(gateway: Gateway) -> None:
+    client = gateway.app.test_client()
+    client.get("/login?name=anna")
+    gateway.active = False
+    assert client.get("/me").text == "anna"
+    gateway.refused.clear()
+    assert client.get("/me").text == "anna"
+    assert not gateway.refused
+    assert client.get_cookie(PENDING) is None
+
+
+def test_a_stored_login_can_still_be_revoked(gateway: Gateway) -> None:
+    client = gateway.app.test_client()
+    client.get("/login?name=anna")
+    gateway.active = False
+    client.get(f"{PREFIX}/")
+    assert client.get_cookie(PENDING) is not None
+    gateway.active = True
+    gateway.execute("DELETE FROM sessions")
+    assert client.get("/me").text == "nobody"
+
+
+@pytest.mark.parametrize("then", ["takeover", "expiry"])
+def test_a_logout_on_the_passive_gateway_lasts(gateway: Gateway, then: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = gateway.app.test_client()
+    client.get("/login?name=anna")
+    gateway.active = False
+    client.get("/logout")
+    assert client.get("/me").text == "nobody"
+    if then == "takeover":
+        gateway.active = True
+    else:
+        monkeypatch.setattr(sessions, "MAX_AGE_S", -1)
+    assert client.get("/me").text == "nobody"
+    assert client.get_cookie("session") is None
+    assert client.get("/me").text == "nobody"
+
+
+def test_an_expired_session_does_not_hinder_a_new_login(gateway: Gateway) -> None:
+    client = gateway.app.test_client()
+    client.get("/login?name=anna")
+    gateway.execute("UPDATE sessions SET expiry = '2000-01-01 00:00:00.000000'")
+    gateway.active = False
+    assert client.get("/login?name=ben").status_code == 200
+    assert client.get("/me").text == "ben"
+
+
+@pytest.mark.parametrize("cookie", ["nonsense", "é", "of another key"])
+def test_a_cookie_that_was_not_made_here_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
+    gateway.active = False
+    client = gateway.app.test_client()
+    client.get("/login?name=anna")
+    if cookie == "of another key":
+        gateway.app.secret_key = "another"
+    else:
+        client.set_cookie(PENDING, cookie)
+    assert client.get("/me").text == "nobody"
+    assert client.get_cookie(PENDING) is None
+
+
+def test_changes_that_fit_no_cookie_are_refused_in_words(gateway: Gateway) -> None:
+    gateway.active = False
+    gateway.app.config["PROPAGATE_EXCEPTIONS"] = False
+    assert gateway.app.test_client().get(f"/login?name={'a' * 4000}").status_code == 409
+
+
+def test_the_host_still_sees_its_own_interface(gateway: Gateway, app: Flask) -> None:
+    gateway.app.test_client().get("/me")
+    assert isinstance(gateway.app.session_interface, flask_session.sqlalchemy.SqlAlchemySessionInterface)
+    assert gateway.app.session_interface.client is gateway.db
+    with app.app_context():
+        assert type(app.session_interface) is SecureCookieSessionInterface
