@@ -20,6 +20,7 @@ from pathlib import Path
 from .. import logs
 from ..arbiter.config import ArbiterConfig
 from ..arbiter.manager import ArbiterManager
+from ..decision.graceful_restart import MAX_RESTART_S
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
 from ..files.manager import SET_UP
@@ -176,7 +177,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None
     if launch is not None and (launch.failure or launch.loader):
-        startup = StartupManager(launch, app_config, service.restart, service.situation)
+        # As long as an upgrade gets: a machine that is still booting may be busy.
+        startup = StartupManager(launch, app_config, partial(service.restart, MAX_RESTART_S), service.situation)
         service.add_manager(startup)
 
     def follow_role() -> None:

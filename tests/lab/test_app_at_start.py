@@ -106,7 +106,7 @@ def test_an_app_that_writes_at_start_survives_a_power_cut_and_the_guard_cures_it
     assert within(30, lambda: {gateway.role() for gateway in lab.gateways} == {"active", "passive"})
     active = next(gateway for gateway in lab.gateways if gateway.role() == "active")
     passive = lab.other(active)
-    assert within(10, lambda: not app_alarms(active))
+    assert within(10, lambda: firmware(active) == "5.2.03" and not app_alarms(active))
     assert within(10, lambda: "app_writes_at_start" in app_alarms(passive))
     assert passive.cli("status")["node"]["role"] == "passive"
 
@@ -114,4 +114,4 @@ def test_an_app_that_writes_at_start_survives_a_power_cut_and_the_guard_cures_it
         at_start(gateway, WRITE.format(condition="may_write(connection)"))
         gateway.start_web()
     assert within(40, lambda: not app_alarms(passive))
-    assert in_order(lab) is active
+    assert in_order(lab).holds(lab.virtual_ip)
