@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from .extension import HSMXCluster
     from .hooks import RoleChange
     from .replication.rules import Local, Shared
+    from .replication.write_guard import may_write
     from .signals import failover_requested, joined, left, settings_saved
 
 __all__ = [
@@ -50,11 +51,12 @@ __all__ = [
     "failover_requested",
     "joined",
     "left",
+    "may_write",
     "settings_saved",
 ]
 
 _HOME = (
-    {"HSMXCluster": ".extension", "RoleChange": ".hooks"}
+    {"HSMXCluster": ".extension", "RoleChange": ".hooks", "may_write": ".replication.write_guard"}
     | dict.fromkeys(("failover_requested", "joined", "left", "settings_saved"), ".signals")
     | dict.fromkeys(("Local", "Shared"), ".replication.rules")
 )

@@ -204,7 +204,7 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        from .web import read_only
+        from .web import read_only, sessions
 
         if _EXTENSION in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
@@ -239,6 +239,7 @@ class HSMXCluster:
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
         read_only.register(app)
+        sessions.register(app)
         hide_from_alembic()
         appcontext_pushed.connect(hide_from_alembic, app)
 

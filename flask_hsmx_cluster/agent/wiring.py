@@ -188,6 +188,10 @@ class Agent(ABC):
 
     # -- start and jobs ---------------------------------------------------------------------------------------
 
+    def add_manager(self, manager: Manager) -> None:
+        """Add one that only some starts need, before :meth:`periodic_jobs` is asked."""
+        self._managers.append(manager)
+
     def start(self) -> None:
         """Identify this machine, and resume its maintenance and its membership."""
         self._cluster.identify()

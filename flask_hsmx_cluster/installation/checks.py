@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from ..agent.config import AgentConfig
+from ..cli import host_app
 from ..config import ConfigVars
 from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
-from ..extension import agent_config, state
+from ..extension import state
 from ..linux.nftables import run
 from ..replication import commands as database
 from ..replication.manager import link_addresses
@@ -107,7 +108,7 @@ def check_machine() -> MachineReport:
 
     :raises ConfigError: the app's configuration cannot work.
     """
-    here = _ask(agent_config())
+    here = _ask(host_app.agent_config())
     report = MachineReport()
     for key, (title, text, check) in STEPS.items():
         try:
@@ -160,6 +161,11 @@ def check_network(here: Machine) -> list[Finding] | None:
 def check_firewall(here: Machine) -> list[Finding] | None:
     """Check that the firewall admits the peer and nobody else."""
     return [finding for finding in here.preflight if finding.key in _FIREWALL] if "firewall" in here.checked else None
+
+
+def check_firmware(here: Machine) -> list[Finding]:
+    """Check the packages, and that neither the agent nor this command has failed to load the app."""
+    return [*check_packages(here), *host_app.findings(here.status)]
 
 
 def check_packages(_here: Machine) -> list[Finding]:
@@ -431,7 +437,7 @@ STEPS: dict[str, tuple[str, str, Callable[[Machine], list[Finding] | None]]] = {
         check_network,
     ),
     "packages": ("3. Packages", "the programs that your configuration needs are installed", check_features),
-    "firmware": ("4. Firmware", "its Python packages are installed", check_packages),
+    "firmware": ("4. Firmware", "its Python packages are installed, and it has not failed to load", check_firmware),
     "agent": ("6. Agent", "it is running with the current unit", check_agent),
     "database": ("7. Replication", "PostgreSQL is prepared, with the shared tables", check_database),
     "web": ("8. Web app", "it answers and can reach the agent", check_web),

@@ -9,7 +9,8 @@ from pathlib import Path
 import click
 
 from ..cli.base import call, cluster, command, print_finding, print_json, say
-from ..extension import agent_config, state
+from ..cli.host_app import agent_config
+from ..extension import state
 from . import text as data_words
 
 
@@ -82,7 +83,7 @@ def unprepare(dsn: str | None, credentials: Path | None, force: bool, as_json: b
     """
     from . import commands
 
-    done = commands.unprepare(dsn, agent_config().database_url, _stored(credentials), force)
+    done = commands.unprepare(dsn, state().database_url(), _stored(credentials), force)
     if as_json:
         return print_json(done.as_dict())
     for what in done.removed:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psycopg import sql
 
 from ..sentence import Sentence
-from . import event_triggers, long_values, publication_checks, replica_identity, search_path
+from . import event_triggers, long_values, publication_checks, replica_identity, search_path, seeding
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
 from .row_sql import identifiers
@@ -231,6 +231,11 @@ DECLARE
     noted pg_catalog.text;
 BEGIN
     IF ({_UNHINDERED}) IS NOT TRUE THEN
+        IF ({_GRANTED}) IS NOT TRUE AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' THEN
+            IF hsmx_cluster.admit_seeding(TG_RELID, TG_TABLE_NAME) THEN
+                RETURN NEW;
+            END IF;
+        END IF;
         PERFORM hsmx_cluster.hinder(TG_TABLE_NAME);
     END IF;
     IF ({_TO_BE_CHECKED}) IS NOT TRUE THEN
@@ -421,6 +426,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(_PAUSED)
         publication_checks.install(connection)
         connection.execute(_FUNCTIONS)
+        seeding.install(connection)
         connection.execute(long_values.FUNCTION)
         event_triggers.install(connection)
         replica_identity.identify_cluster_tables(connection)
