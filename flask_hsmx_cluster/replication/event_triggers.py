@@ -54,7 +54,7 @@ RETURN ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod) FROM pg_attribut
 CREATE OR REPLACE FUNCTION hsmx_cluster.distrust(root regclass) {_HELPER} AS $$
 BEGIN
     DELETE FROM hsmx_cluster.followed WHERE here = root;
-    IF root IN (SELECT srrelid FROM pg_subscription_rel) AND NOT hsmx_cluster.writable() THEN
+    IF root IN (SELECT srrelid FROM pg_subscription_rel) AND NOT hsmx_cluster.leased() THEN
         EXECUTE format('REVOKE SELECT ON %s FROM hsmx_cluster_apply',
             (SELECT string_agg(part::text, ', ') FROM hsmx_cluster.tree(root) AS part));
     END IF;
@@ -127,6 +127,17 @@ BEGIN
 END
 $$;
 
+-- Whether a new column was filled with values that differ from gateway to gateway, as by now() or a sequence.
+CREATE OR REPLACE FUNCTION hsmx_cluster.has_volatile_column(was hsmx_cluster.altering) RETURNS boolean
+RETURN EXISTS (
+    SELECT FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+    WHERE attrelid = (was).relation AND attgenerated = ''
+        AND (attrelid, attname) NOT IN (TABLE hsmx_cluster.local_column)
+        AND attnum::text NOT IN (SELECT split_part(shape, ' ', 1) FROM unnest((was).shape) AS shape)
+        AND (attidentity <> '' OR adbin::text ~ 'SQLVALUEFUNCTION' OR EXISTS (
+            SELECT FROM regexp_matches(adbin::text, 'funcid (\d+)', 'g') AS called
+            JOIN pg_proc p ON p.oid = called[1]::oid WHERE provolatile <> 'i')));
+
 CREATE OR REPLACE FUNCTION hsmx_cluster.take_again(was hsmx_cluster.altering) {_HELPER} AS $$
 DECLARE
     root regclass := was.relation;
@@ -164,10 +175,12 @@ BEGIN
         INSERT INTO hsmx_cluster.identified
         SELECT root WHERE (chosen.indisprimary OR chosen.indisreplident) IS NOT TRUE;
     END IF;
-    IF was.key IS NOT NULL OR was.shape = hsmx_cluster.shape_of(root) THEN
+    IF (was.key IS NOT NULL OR was.shape = hsmx_cluster.shape_of(root))
+        AND NOT (hsmx_cluster.leased() AND hsmx_cluster.has_volatile_column(was))
+    THEN
         -- A new key may have other values on the other gateway: the table is copied again.
         DELETE FROM hsmx_cluster.followed WHERE here = root AND was.key IS DISTINCT FROM hsmx_cluster.key_of(root);
-    ELSIF hsmx_cluster.writable() THEN
+    ELSIF hsmx_cluster.leased() THEN
         INSERT INTO hsmx_cluster.sequence_position VALUES (E'\n' || root::text, 0);
         DELETE FROM hsmx_cluster.sequence_position WHERE name = E'\n' || root::text;
     ELSE
@@ -192,7 +205,7 @@ BEGIN
     PERFORM hsmx_cluster.identify(
         root, (SELECT indexrelid FROM pg_index WHERE indrelid = root AND indisreplident), 'FULL')
     FROM pg_class WHERE oid = root AND relreplident IN ('f', 'i');
-    IF pg_relation_size(part) > 0 AND hsmx_cluster.writable() THEN  -- Rows that it brings along are in no stream yet.
+    IF pg_relation_size(part) > 0 AND hsmx_cluster.leased() THEN  -- Rows that it brings along are in no stream yet.
         FOR definition IN SELECT tgname FROM pg_trigger WHERE tgrelid = part AND tgname = 'hsmx_cluster_mirror' LOOP
             EXECUTE format('ALTER TABLE %s DISABLE TRIGGER %I', part, definition);  -- after_ddl() enables it again
         END LOOP;
@@ -221,6 +234,7 @@ BEGIN
             WHERE hsmx_cluster.mentions(statement, c.relname, '{_ALTER}')
                 AND pg_has_role(session_user, c.relowner, 'MEMBER')
             ORDER BY 1) AS meant;
+        PERFORM hsmx_cluster.check_columns(statement);
     END IF;
 END
 $$;
@@ -238,8 +252,11 @@ BEGIN
         SELECT DISTINCT part FROM unnest(roots) AS root, hsmx_cluster.tree(root) AS part
         WHERE root IN ({_GUARDED}) AND part NOT IN ({_GUARDED}));
     IF TG_TAG = 'ALTER TABLE' THEN
+        PERFORM hsmx_cluster.check_columns('');
         PERFORM hsmx_cluster.take_again(was) FROM hsmx_cluster.altering AS was;
         DELETE FROM hsmx_cluster.altering;
+    ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name <> 'pg_temp') THEN
+        PERFORM hsmx_cluster.admit_migration(), hsmx_cluster.watch_revisions();
     END IF;
     PERFORM hsmx_cluster.adopt(pg_partition_root(part), part) FROM unnest(new_parts) AS part;
     IF TG_TAG = 'ALTER TABLE' THEN
@@ -286,6 +303,7 @@ _TRIGGERS: Final = {
     "before_ddl": "ddl_command_start WHEN TAG IN ('ALTER TABLE')",
     "after_ddl": "ddl_command_end WHEN TAG IN ('ALTER TABLE', 'CREATE TABLE')",
     "on_drop": "sql_drop WHEN TAG IN ('DROP TRIGGER')",
+    "on_data_drop": "sql_drop WHEN TAG IN ('ALTER TABLE', 'DROP TABLE')",
 }
 
 

@@ -19,6 +19,7 @@ from . import rejoin, subscriptions, timelines
 from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
 from .initial_copy import Amount, Copy, complete_indexes, left_s
+from .migration import state as migration_state
 from .names import PUBLICATIONS, SCHEMA, slot_name
 from .promotion import Fork
 from .quarantine import archived_copies
@@ -94,6 +95,9 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
         subscriptions.advance_origin(own, name, seen.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
+        migration_state.forget_own_rows(own)
+        for connection in (own, peer):
+            migration_state.unmark_migrated(connection)
         subscriptions.record_followed(own, tables)
         for name in subscriptions.subscriptions(scope):
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))

@@ -8,6 +8,8 @@ Each change stream takes one of three ways:
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
   are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
 
+After a migration by the command (:mod:`.migration`) the streams no longer fit the tables, so all rows are compared.
+
 Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
 rows and position change in one commit. A gateway that is promoted during a rejoin keeps its ``dirty_key``. The peer
 finds those entries when it returns, and compares.
@@ -38,6 +40,8 @@ from .connections import (
     snapshot,
     wait_for_flush,
 )
+from .migration import state as migration_state
+from .migration.config import MIGRATED
 from .names import SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
 from .promotion import NOWHERE, Fork
@@ -170,6 +174,7 @@ class _Rejoin:
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = self._older_here = self._older_there = False
+        self._only_migrated = False  # a migration has saved this gateway's own rows, and it has written none since
         self._remade: Sequence[_Branch] = ()  # their slots on the peer lack what it changed since the fork
         self._with_deletions: Sequence[_Branch] = ()  # only a comparison shows which of their rows were deleted here
         self._kept = self._replaced = 0
@@ -185,6 +190,9 @@ class _Rejoin:
         self._drop_altered()
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
+        migrated = MIGRATED in left_here | left_there
+        left_there.discard(MIGRATED)
+        self._only_migrated = migration_state.is_unwritten(self._own)
         lost_here = [
             branch
             for branch in self._branches
@@ -201,9 +209,15 @@ class _Rejoin:
         unwritten = subscriptions.only_followed(self._own)
         restored = self._older_here or self._older_there or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
+        if self._only_migrated:
+            with_differences = []
         if not self._older_here:  # else it lacks rows because they are newer than its data
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
-        remade = self._remade = self._reset_positions() if back else lost_there
+        if back:
+            self._own.execute(_MARK, ([_EVERYTHING],))
+        remade = self._remade = self._reset_positions() if back or migrated else lost_there
+        if migrated:
+            self._reasons.append(Sentence("The database was migrated"))
         for branch in lost_here:
             self._reasons.append(
                 Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
@@ -215,8 +229,10 @@ class _Rejoin:
         if left_there:
             self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
         self._was_passive = self._followed()
-        if not self._was_passive:
+        if not self._was_passive and not self._only_migrated:
             self._quarantine([branch for branch in self._branches if branch not in unknown])
+        if migrated:
+            migration_state.forget_own_rows(self._own)
         self._own.execute(_MARK, ([branch.subscription for branch in remade],))
         for branch in remade:
             subscriptions.remake_slot(self._peer, branch.peer_slot)
@@ -289,9 +305,8 @@ class _Rejoin:
     def _reset_positions(self) -> list[_Branch]:
         """Drop all positions, because origins and slots can't move back. Return the branches that need new slots.
 
-        A marker in ``dirty_key`` persists until everything has been compared.
+        The caller's marker in ``dirty_key`` persists until everything has been compared.
         """
-        self._own.execute(_MARK, ([_EVERYTHING],))
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
         timelines.note(self._own, self._peer)
         subscriptions.forget_subscriptions(self._own)
@@ -319,7 +334,7 @@ class _Rejoin:
         unsure = frozenset[Name]()
         if self._was_passive:  # the tables contain no local writes
             subscriptions.mark_recreated(self._own, tables.values())
-        else:
+        elif not self._only_migrated:
             unsure = self._never_followed(tables.values())
         dirty = {
             (schema, name)

@@ -7,6 +7,7 @@ from psycopg import sql
 from ..sentence import Sentence
 from . import event_triggers, long_values, publication_checks, replica_identity, search_path, seeding
 from .connections import Connection, DatabaseFailure, failures, fetch_one
+from .migration import triggers as migration_triggers
 from .names import PUBLICATIONS, SCHEMA
 from .row_sql import identifiers
 
@@ -165,10 +166,24 @@ _COMMITS = "ARRAY['COMMIT', 'COMMIT;', 'commit', 'commit;', 'END', 'END;', 'end'
 # Matches PREPARE TRANSACTION, even with comments between the words.
 _PREPARES = r"(^|;|\*/|\n)\s*prepare(\s|/\*.*\*/|--[^\n]*\n)+transaction\M"
 _FUNCTIONS = rf"""
-CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean
+CREATE OR REPLACE FUNCTION hsmx_cluster.leased() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
 BEGIN
     RETURN ({_SAME_SERVER} AND {_UNTIL_CS} OPERATOR(pg_catalog.>) {_BOOT_CS}) IS TRUE;
+END
+$$;
+
+-- Returns whether this session may write shared rows. The end of a migration step checks who has asked.
+CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
+BEGIN
+    IF NOT pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'hsmx_cluster ') THEN
+        PERFORM pg_catalog.set_config('hsmx_cluster.asked', 'yes', false);
+        IF hsmx_cluster.migrating() THEN
+            RETURN NOT hsmx_cluster.has_received(hsmx_cluster.revision());
+        END IF;
+    END IF;
+    RETURN hsmx_cluster.leased();
 END
 $$;
 
@@ -200,7 +215,8 @@ CREATE OR REPLACE FUNCTION hsmx_cluster.refuse(what text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 BEGIN
     RAISE EXCEPTION 'This gateway is not the active one: % is shared data and cannot be changed here', what
-        USING ERRCODE = 'read_only_sql_transaction', HINT = 'Write through the virtual IP of the cluster.';
+        USING ERRCODE = 'read_only_sql_transaction',
+            HINT = 'Write through the virtual IP of the cluster. Run migrations with `hsmx-cluster migrate`.';
 END
 $$;
 
@@ -217,7 +233,7 @@ BEGIN
             pg_catalog.pg_sequence_last_value('hsmx_cluster.brake_ms'::pg_catalog.regclass)
             OPERATOR(pg_catalog./) 1000::pg_catalog.float8);
     END IF;
-    IF ({_GRANTED}) IS NOT TRUE THEN
+    IF ({_GRANTED}) IS NOT TRUE AND NOT hsmx_cluster.admit_migration() THEN
         PERFORM hsmx_cluster.refuse(what);
     END IF;
 END
@@ -346,7 +362,7 @@ BEGIN
         RETURN NULL;
     END IF;
     IF ({_JUST_SEEN}) IS NOT TRUE THEN
-        IF NOT hsmx_cluster.in_time() THEN
+        IF NOT hsmx_cluster.in_time() AND NOT hsmx_cluster.migrating() THEN
             PERFORM hsmx_cluster.refuse('what this transaction wrote');
         END IF;
     END IF;
@@ -428,6 +444,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(_FUNCTIONS)
         seeding.install(connection)
         connection.execute(long_values.FUNCTION)
+        connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
         replica_identity.identify_cluster_tables(connection)
         let_owners_read(connection)

@@ -16,7 +16,7 @@ from psycopg.errors import ObjectInUse
 from ..sentence import Sentence
 from . import event_triggers, long_values, publication_checks, replica_identity, search_path, table_checks
 from .access import give_to_apply_role
-from .catalog import Name, SharedTable
+from .catalog import Name, SharedTable, shared_tables
 from .connections import Connection, DatabaseFailure, failures, fetch_one, table
 from .names import (
     APPLY_ROLE,
@@ -63,6 +63,11 @@ _RECORD_FOLLOWED = f"""
 INSERT INTO hsmx_cluster.followed {_CURRENT_OIDS}
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
 """
+_RECORD_REPLICATED = b"""
+INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cluster.publication_row
+JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
+ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = 0 WHERE followed.here <> excluded.here
+"""
 #: See ``distrust`` in :mod:`.event_triggers`.
 _DISTRUSTED = b"""
 SELECT part::text FROM hsmx_cluster.followed, hsmx_cluster.tree(here) AS part
@@ -74,6 +79,10 @@ INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
 SELECT gen_random_uuid(), schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
 WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 RETURNING table_name
+"""
+_UNCOPIED = f"""
+SELECT schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
+WHERE here NOT IN ({_COMPLETE}) OR (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 """
 _ALL_SUBSCRIPTIONS = """pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database()
     AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
@@ -485,6 +494,24 @@ def never_followed(own: Connection, peer: Connection, published: Iterable[Shared
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
     now = set(own.execute(_CURRENT_OIDS.encode(), _arrays(published)))
     return frozenset((schema, name) for schema, name, _, _ in now - known)
+
+
+def uncopied(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
+    """On the passive gateway, return the tables whose rows are still to be copied."""
+    return set(own.execute(_UNCOPIED.encode(), _arrays(published)))
+
+
+def record_replicated(active: Connection) -> None:
+    """Record that the peer has the rows of every published table, before a migration makes its oids unknown."""
+    active.execute(_RECORD_REPLICATED, (SCHEMA,))
+
+
+def never_shared(own: Connection, peer: Connection) -> list[Name]:
+    """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
+    followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
+    followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
+    present = own.execute(_CURRENT_OIDS.encode(), _arrays(shared_tables(peer, PUBLICATIONS).values()))
+    return [(schema, name) for schema, name, here, _ in present if here not in followed]
 
 
 def _arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:

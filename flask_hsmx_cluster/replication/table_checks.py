@@ -14,6 +14,7 @@ from ..sentence import Sentence, joined
 from . import replica_identity, search_path, stored_tables
 from .catalog import Name, SharedTable, Wanted, describe, published
 from .connections import Connection, failures, fetch_one
+from .migration.state import undeclared_tables
 from .names import PUBLICATIONS, SCHEMA
 from .rules import Local, rule_for
 from .scope import Scope, TableScope
@@ -86,6 +87,7 @@ def present_scope(connection: Connection, declared: Scope) -> Scope:
     """
     scope = located(connection, expanded(connection, declared))
     scope = Scope((*scope.tables, *_inheriting(connection, scope)))
+    scope = Scope((*scope.tables, *undeclared_tables(connection, scope)))
     there = describe(connection, of_scope(scope))
     partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
     sent = {(table.schema, table.table): table.columns for table in published(connection, PUBLICATIONS)}

@@ -4,6 +4,11 @@ databases are prepared only after it was formed.
 
 from __future__ import annotations
 
+import json
+import os
+import signal
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -12,6 +17,7 @@ import pytest
 
 from sample_app.lab import CommandFailed, Gateway, Lab, form, wait_for_roles
 from sample_app.lab.postgres import MIN_VERSION, binaries
+from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
 
 from ..migrations import Migrations
 from .test_data import Writers, connect, sell, synchronous, vouchers, wait_until, writable
@@ -22,6 +28,17 @@ pytestmark = pytest.mark.skipif(
 SIZE = 'op.add_column("voucher", sa.Column("size", sa.Integer(), server_default="7", nullable=False))'
 COLOUR = 'op.add_column("voucher", sa.Column("colour", sa.Text()))'
 SHAPE = 'op.add_column("voucher", sa.Column("shape", sa.Text()))'
+CONVERT = 'op.alter_column("voucher", "size", type_=sa.Text(), postgresql_using="size || \' cm\'")'
+PAINT = 'op.execute("UPDATE voucher SET colour = md5(random()::text)")'
+RELEASE = (SIZE, COLOUR, SHAPE, CONVERT, PAINT)
+#: The host's own migration command. Its arguments are the steps.
+UPGRADE = """
+import os, pathlib, psycopg, sys, tempfile
+from tests.migrations import Migrations
+with tempfile.TemporaryDirectory() as directory:
+    url = os.environ["SQLALCHEMY_DATABASE_URI"].replace("+psycopg", "")
+    Migrations(pathlib.Path(directory), *sys.argv[1:]).upgrade(lambda: psycopg.connect(url))
+"""
 
 
 def make_tables(lab: Lab) -> None:
@@ -169,3 +186,72 @@ def test_a_gateway_that_was_left_behind_does_not_begin_to_follow_and_says_why(
     migrate(migrations, passive, "3")
     wait_until(lambda: synchronous(active), described(lab))
     assert sold <= vouchers(passive)
+
+
+def start_command(gateway: Gateway, *steps: str, options: tuple[str, ...] = ()) -> subprocess.Popen[str]:
+    """Start ``flask cluster migrate`` as the web app's user."""
+    flask = (sys.executable, "-m", "flask", "--app", gateway.app, "cluster", "migrate", "--json", *options)
+    return subprocess.Popen(
+        gateway._command(WEB_UID, NO_CAPABILITIES, *flask, "--", sys.executable, "-c", UPGRADE, *steps),
+        cwd=gateway.directory,
+        env=gateway._environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    )
+
+
+def run_command(gateway: Gateway, *steps: str, options: tuple[str, ...] = ()) -> dict[str, Any]:
+    process = start_command(gateway, *steps, options=options)
+    output, errors = process.communicate(timeout=180)
+    assert output, errors
+    return json.loads(output) | {"errors": errors}
+
+
+def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
+    with connect(gateway) as connection:
+        return connection.execute("SELECT id, size, colour FROM voucher ORDER BY id").fetchall()
+
+
+def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
+    lab, passive = unformed, unformed.other(active)
+    passive.call("maintenance", on=True)
+    with Writers(lab, count=1) as writers:
+        wait_until(lambda: len(writers.acknowledged) > 10)
+        first = run_command(passive, *RELEASE)
+        assert (first.get("mode"), first.get("active")) == ("lead", True), first
+        count = len(writers.acknowledged)
+        wait_until(lambda: len(writers.acknowledged) > count + 10)
+        second = run_command(active, *RELEASE)
+        assert (second.get("mode"), second.get("revision")) == ("follow", "5"), second
+    wait_until(lambda: synchronous(passive) and rows(active) == rows(passive), described(lab))
+    assert set(writers.acknowledged) <= vouchers(active)
+    assert rows(active)[0][1] == "7 cm"
+    assert [gateway.call("quarantine")["rows"] for gateway in lab.gateways] == [[], []]
+    wait_until(lambda: not alarms(active) and not alarms(passive), described(lab))
+
+
+@pytest.mark.thorough
+def test_after_a_failed_and_a_killed_command_the_other_gateway_serves(unformed: Lab, active: Gateway) -> None:
+    lab, passive = unformed, unformed.other(active)
+    release = (*RELEASE, "op.execute(\"UPDATE voucher SET size = size || '!'\")")
+    failed = run_command(passive, *release, 'op.execute("SELECT 1 / 0")')
+    assert "was not changed" in failed["error"]["remedy"], failed
+    with connect(active) as connection:
+        assert sell(connection) in vouchers(passive)
+
+    killed = start_command(passive, *release, options=("--then", "sleep 60"))
+    try:
+        wait_until(lambda: rows(passive)[0][1].endswith("!"))
+    finally:
+        os.killpg(killed.pid, signal.SIGKILL)
+        killed.communicate()
+    with Writers(lab, count=1) as writers:
+        wait_until(lambda: len(writers.acknowledged) > 10)
+    assert active.role() == "active"
+    wait_until(partial(advises, passive, "not_following", "--in-place"), described(lab))
+    assert run_command(active, *release, options=("--in-place",))["mode"] == "in_place"
+    wait_until(lambda: synchronous(active) and rows(active) == rows(passive), described(lab))
+    assert {size for _, size, _ in rows(passive)} <= {"7 cm!", "7!"}
+    assert set(writers.acknowledged) <= vouchers(passive)

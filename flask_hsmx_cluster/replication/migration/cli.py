@@ -1,0 +1,264 @@
+"""``hsmx-cluster migrate``: runs the host's own migration command on a gateway of a running pair."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import secrets
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+import click
+
+from ...cli.base import call, command, print_json, say
+from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
+from ...linux.clock import boot_time_s
+from ...values import Json
+from .config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
+
+#: How long a refused failover is requested again, s. The restarted web app may need a while.
+FAILOVER_TIMEOUT_S: Final = 60.0
+#: How long the command waits for the resync, s. The resync goes on without it.
+RESYNC_TIMEOUT_S: Final = 600.0
+POLL_INTERVAL_S: Final = 0.5
+#: How long a program gets to end after SIGTERM, s.
+STOP_TIMEOUT_S: Final = 3.0
+_ANNOUNCEMENTS: Final = {
+    "lead": "The active gateway pauses its writes. Migrating every row here.",
+    "follow": "Migrating this gateway's tables. Their shared rows will come from the active gateway.",
+    "in_place": "Migrating this gateway while it serves.",
+}
+
+
+@command
+@click.option("--user", metavar="NAME", help="The app's system user, who runs PROGRAM. Root must name one.")
+@click.option(
+    "--then",
+    "restarts",
+    multiple=True,
+    metavar="COMMAND",
+    help="Starts the new firmware. It runs as you, after the migration and before a failover.",
+)
+@click.option("--in-place", is_flag=True, help="Migrate the active gateway, because the other one cannot take over.")
+@click.argument("program", nargs=-1, required=True)
+def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str], as_json: bool) -> None:
+    """Apply a firmware's migrations to a running pair.
+
+    Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
+    database, for example: -- flask db upgrade
+    """
+    account = _account(user)
+    commands = [_split(restart) for restart in restarts]
+    migration = Migration(in_place)
+    with _interruptible():
+        outcome = migration.apply(program, account, commands)
+    if as_json:
+        return print_json(outcome)
+    return say(_summary(outcome))
+
+
+class Migration:
+    """One run of the command. The agent gives it up unless it is renewed."""
+
+    def __init__(self, in_place: bool) -> None:
+        self._in_place = in_place
+        self._ticket = secrets.token_hex(16)
+        self._open = False
+        self._renewed_at = 0.0
+
+    def apply(self, program: Sequence[str], account: Mapping[str, Any], restarts: Sequence[Sequence[str]]) -> Json:
+        """Migrate, start the new firmware, and fail over or resync.
+
+        :param account: the arguments of ``Popen`` that run a program as the app's user.
+        """
+        plan = self._step("begin", in_place=self._in_place)
+        if not plan["mode"]:  # no cluster, or no shared database
+            self._run(program, **account)
+            self._run_all(restarts)
+            return {"mode": "", "changed": None, "revision": None, "active": None}
+        say(_ANNOUNCEMENTS[plan["mode"]], err=True)
+        self._open = True
+        self._renewed_at = boot_time_s()
+        try:
+            self._run(program, **{**account, "env": self._with_ticket(account["env"])})
+            takes_over = self._step("close")["changed"] and plan["mode"] == "lead"
+            if takes_over:
+                self._run_all(restarts)
+            self._step("publish")
+            if takes_over:
+                self._fail_over()
+        except BaseException as error:
+            remedy = self._abandon()
+            if isinstance(error, ClusterError):
+                raise RequestRefused(error.message, remedy) from None
+            say(remedy, err=True)
+            raise
+        outcome = self._end()
+        if not takes_over:
+            self._run_all(restarts)
+        if plan["mode"] == "follow":
+            _wait_for_resync()
+        return outcome
+
+    def _step(self, step: str, **arguments: Any) -> Json:
+        return call("migration", step=step, ticket=self._ticket, **arguments)
+
+    def _end(self) -> Json:
+        self._open = False
+        return self._step("end")
+
+    def _abandon(self) -> str:
+        """End a migration that has failed, and return what to do next."""
+        try:
+            outcome = self._end()
+        except ClusterError:
+            return "`hsmx-cluster status` shows what to do next."
+        if not outcome["changed"]:
+            return "The database was not changed. Mend the cause, and run the command again."
+        if outcome["active"] or outcome["mode"] == "follow":
+            return "The database was changed in part. Mend the cause, and run the command again."
+        return (
+            "The other gateway serves the former schema. This one has changed, and no longer gets its rows. Mend the "
+            "cause, run the command there with --in-place, and then here again."
+        )
+
+    def _with_ticket(self, environment: Mapping[str, str]) -> dict[str, str]:
+        """Mark the program's sessions twice, because an app may set either of libpq's parameters itself."""
+        options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
+        return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
+
+    def _renew(self) -> None:
+        """Renew the migration. Either agent, or the other gateway's web app, may be away for a moment."""
+        if not self._open:
+            return
+        try:
+            self._step("renew")
+        except ClusterError as error:
+            if isinstance(error, RequestRefused) or boot_time_s() - self._renewed_at > RENEW_TIMEOUT_S:
+                raise
+        else:
+            self._renewed_at = boot_time_s()
+
+    def _run_all(self, programs: Sequence[Sequence[str]]) -> None:
+        for program in programs:
+            self._run(program)
+
+    def _run(self, program: Sequence[str], **options: Any) -> None:
+        """Run a program to its end. Its output goes to the error output, so that ``--json`` stays readable."""
+        try:
+            process = subprocess.Popen(program, stdout=sys.__stderr__, **options)
+        except OSError as error:
+            raise RequestRefused(f"{program[0]} cannot be started: {cause_of(error)}.") from None
+        try:
+            while process.returncode is None:
+                self._renew()
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(RENEW_INTERVAL_S)
+        finally:
+            _stop(process)
+        if process.returncode:
+            raise RequestRefused(f"`{shlex.join(program)}` has failed with status {process.returncode}.")
+
+    def _fail_over(self) -> None:
+        deadline = boot_time_s() + FAILOVER_TIMEOUT_S
+        while True:
+            self._renew()
+            try:
+                if call("status")["node"]["role"] == "active":
+                    return
+                call("maintenance", on=False)
+                call("failover")
+            except ClusterError:
+                if boot_time_s() > deadline:
+                    raise
+                time.sleep(POLL_INTERVAL_S)
+            else:
+                return
+
+
+def _account(user: str | None) -> dict[str, Any]:
+    """Return the arguments of ``Popen`` that run a program as the app's user.
+
+    :raises ConfigError: that would be root, or a user that this one cannot become.
+    """
+    try:
+        entry = None if user is None else pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+    except (KeyError, OverflowError):
+        raise ConfigError(f"There is no user {user}.", "Name the user that runs the web app.") from None
+    uid = os.geteuid() if entry is None else entry.pw_uid
+    if uid == 0:
+        raise ConfigError("Migrations do not run as root.", "Name the user that runs the web app: --user NAME")
+    if entry is None or uid == os.geteuid():
+        return {"env": dict(os.environ)}
+    if os.geteuid() != 0:
+        raise ConfigError(f"Only root can run a program as {user}.", "Run the command as root, or as that user.")
+    return {
+        "user": uid,
+        "group": entry.pw_gid,
+        "extra_groups": os.getgrouplist(entry.pw_name, entry.pw_gid),
+        "env": {**os.environ, "HOME": entry.pw_dir, "USER": entry.pw_name, "LOGNAME": entry.pw_name},
+    }
+
+
+def _split(text: str) -> list[str]:
+    with suppress(ValueError):
+        if words := shlex.split(text):
+            return words
+    raise ConfigError(f"--then {text!r} is not a command.", "Write it as in a shell, without pipes or variables.")
+
+
+@contextmanager
+def _interruptible() -> Iterator[None]:
+    """Treat SIGTERM and a lost terminal like Ctrl-C, so that the other gateway's writes resume at once."""
+    former = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGTERM, signal.SIGHUP)}
+    if former[signal.SIGHUP] == signal.SIG_IGN:  # nohup
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        for number, handler in former.items():
+            signal.signal(number, handler)
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    try:
+        process.wait(STOP_TIMEOUT_S)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
+
+
+def _wait_for_resync() -> None:
+    """Wait until this gateway replicates again.
+
+    :raises RequestRefused: it keeps failing to.
+    """
+    began_at = tried_at = boot_time_s()
+    while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
+        data = call("status")["data"]
+        following = data.get("following", {})
+        if data.get("follows") and not following["under_way"]:
+            return
+        if not following.get("error"):
+            tried_at = now if following.get("step") else tried_at
+        elif now - tried_at > RENEW_TIMEOUT_S:  # an earlier error may date from before the migration
+            raise RequestRefused(f"This gateway does not replicate yet: {following['error']}", following["remedy"])
+        time.sleep(POLL_INTERVAL_S)
+    raise RequestRefused("The resync has not finished yet.", "It goes on. `hsmx-cluster status` shows the progress.")
+
+
+def _summary(outcome: Json) -> str:
+    if not outcome["mode"]:
+        return "The migration has run. This gateway shares no database."
+    if not outcome["changed"]:
+        return "Nothing to migrate."
+    if outcome["mode"] == "follow":
+        return "This gateway is migrated, and replicates again."
+    return "This gateway is migrated and active. If there is another gateway, run the command there too."

@@ -1,0 +1,366 @@
+"""The replicator's part of a migration by the command.
+
+A leading gateway keeps its subscriptions, so the failover at the end is an ordinary planned one. No row arrives
+meanwhile, because the active gateway pauses its writes. If that gateway resumes them after all, it drops its slots
+first. Rows of the former schema therefore never reach migrated tables, and no failover is confirmed without them.
+
+The state is in the database, so it survives a power cut. Only the deadlines are kept here.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import asdict
+from typing import Final, Protocol
+
+from psycopg.errors import LockNotAvailable
+
+from ...errors import Finding, RequestRefused
+from ...linux.clock import boot_time_s
+from ...sentence import Sentence
+from ...values import Json
+from .. import checks, promotion, subscriptions
+from ..catalog import Name, shared_tables
+from ..config import ReplicatorConfig
+from ..connections import Connection, fetch_one, table
+from ..names import PUBLICATIONS, SUBSCRIPTION
+from ..quarantine import archived_copies
+from ..quarantine.store import Slot, Source, keep
+from ..verify_task import SESSION_NAME as VERIFY_SESSION
+from . import state
+from .config import RENEW_TIMEOUT_S, Mode, Outcome
+from .state import MigrationState
+from .triggers import SESSION_LOCK
+
+log = logging.getLogger(__name__)
+#: How long the active gateway waits for open write transactions, and then for the other gateway to have them, s.
+WRITERS_TIMEOUT_S: Final = 3
+CATCH_UP_TIMEOUT_S: Final = 6.0
+
+# Every transaction that writes shared rows inserts into this table. Creating the trigger waits for those that are open.
+_PAUSE: Final = f"""SET LOCAL lock_timeout = '{WRITERS_TIMEOUT_S}s';
+CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
+    EXECUTE FUNCTION hsmx_cluster.refuse_paused()""".encode()
+# Dropping it would wait for every reader, such as a backup.
+_RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
+_PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
+    EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed),
+    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass
+            AND tgname = 'paused' AND tgenabled <> 'D')"""
+_BEGIN: Final = b"""INSERT INTO hsmx_cluster.migration (ticket, mode, revision, term)
+SELECT %s, %s, hsmx_cluster.revision(), CASE WHEN %s THEN term END FROM hsmx_cluster.node"""
+_OUTCOME: Final = b"""SELECT mode, revision, CASE node.term WHEN migration.term THEN node.term END
+FROM hsmx_cluster.migration, hsmx_cluster.node"""
+_SESSIONS: Final = f"""SELECT pid FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
+WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({SESSION_LOCK}, 1, 2)""".encode()
+_READERS: Final = f"""SELECT pid FROM pg_stat_activity
+WHERE datname = current_database() AND application_name IN ('{VERIFY_SESSION}', 'hsmx_cluster follow')""".encode()
+
+
+class Replicator(Protocol):
+    """What a migration needs of the replicator."""
+
+    @property
+    def setup(self) -> ReplicatorConfig: ...
+
+    def connection(self) -> Connection: ...
+
+    def confirm(self, patience_s: float) -> Json: ...
+
+    def share_present_tables(self, force: bool = False) -> None: ...
+
+
+class Migrator:
+    """Runs on the replicator's patient thread, so one step at a time.
+
+    :param open_peer: connects to the other gateway's database.
+    :param stop_following: ends a resync or a check that is under way.
+    """
+
+    def __init__(
+        self,
+        replicator: Replicator,
+        open_peer: Callable[[], Connection],
+        stop_following: Callable[[Connection], None],
+    ) -> None:
+        self._replicator = replicator
+        self._open_peer = open_peer
+        self._stop_following = stop_following
+        self._ticket: str | None = None
+        self.admits_sessions = False  #: the host's migration may be changing tables and sequences
+        self._migration_deadline = math.inf
+        self._pause_deadline = math.inf
+
+    @property
+    def running(self) -> bool:
+        """Whether the command is migrating this database. Its tables must not be compared or published meanwhile."""
+        return self._ticket is not None
+
+    def verbs(self) -> dict[str, Callable[..., Json]]:
+        """Return the handler of each verb."""
+        methods: tuple[Callable[..., Json], ...] = (
+            *(self.plan, self.begin, self.renew, self.close, self.publish, self.end),
+            *(self.pause, self.renew_pause, self.resume),
+            *(self.share_new_tables, self.obstacles),
+        )
+        return {f"migration_{method.__name__}": method for method in methods}
+
+    def load(self, connection: Connection) -> None:
+        """Take over what an earlier process has left. The command may still be there to renew it."""
+        [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
+        deadline = boot_time_s() + RENEW_TIMEOUT_S
+        self._migration_deadline = min(self._migration_deadline, deadline) if self.running else math.inf
+        self._pause_deadline = min(self._pause_deadline, deadline) if paused else math.inf
+
+    def expire(self, active: bool) -> None:
+        """Give up a migration or a pause that is no longer renewed. Call about once a second."""
+        now = boot_time_s()
+        if self._ticket is not None and now > self._migration_deadline:
+            log.warning("The migration was given up, because its command has gone")
+            self.end(self._ticket)
+        if active and now > self._pause_deadline:
+            log.warning("Writes resume, because the other gateway's migration has gone")
+            self.resume(cut_off=True)
+
+    # -- on the gateway that migrates ---------------------------------------------------------------------------
+
+    def plan(self, follows: bool) -> Json:
+        """On the passive gateway: return the mode that keeps every row.
+
+        :param follows: it replicates from the active gateway.
+        """
+        self.require_idle()
+        own = self._replicator.connection()
+        here = self._own_state()
+        with self._open_peer() as peer:
+            there = state.exchange_steps(own, peer)
+        name, peer_name = self._names()
+        if there is None:
+            raise RequestRefused(
+                Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
+                Sentence("Upgrade the extension on both gateways first."),
+            )
+        if there.running:
+            raise _already_running(peer_name)
+        is_behind = here.revision in there.taken
+        if follows and (there.skipped or not is_behind):
+            _refuse_for(self._obstacles())
+            return {"mode": "lead"}
+        if there.skipped:
+            _refuse_for([state.skipped_step(peer_name, there.skipped[0], active=True)])
+        if here.revision == there.revision and not here.migrated and not there.migrated:
+            raise _lacks_rows(name, peer_name)
+        return {"mode": "follow"}
+
+    def begin(self, ticket: str, mode: Mode, fork: Json | None = None) -> Json:
+        """Let the sessions with this ticket write shared rows.
+
+        :param fork: the active gateway's, if this one is to follow it.
+        """
+        self.require_idle()
+        if mode == "in_place" and self._pause_deadline < math.inf:
+            raise _already_running(self._names()[1])
+        self.resume(cut_off=False)  # the other gateway has taken over
+        own = self._replicator.connection()
+        self._stop_following(own)
+        unwritten = mode == "lead" or (fork is not None and self._keep_own_rows(own, fork))
+        own.execute(_BEGIN, (ticket, mode, unwritten))
+        self.load(own)
+        promotion.end_sessions(own, _READERS)
+        if mode == "in_place":
+            subscriptions.drop_all_slots(own)
+        return {}
+
+    def _keep_own_rows(self, own: Connection, fork: Json) -> bool:
+        """Stop replicating, and save what only this gateway has before the migration changes it.
+
+        :return: False if a slot is lost. The resync then quarantines the rows that differ.
+        """
+        setup = self._replicator.setup
+        with self._open_peer() as peer:
+            unreplicated = [name for name in subscriptions.never_shared(own, peer) if _has_rows(own, name)]
+        if unreplicated:
+            with own.transaction():
+                archived_copies.keep(own, unreplicated, archived_copies.now(own))
+        only_followed = subscriptions.only_followed(own)
+        subscriptions.pause(own)
+        if only_followed or state.is_unwritten(own):
+            return True
+        own_lsn = fetch_one(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        slots = [
+            Slot(
+                subscriptions.slot_of(name, setup.peer_id),
+                subscriptions.PUBLICATIONS_OF[name],
+                fork["lsn" if name == SUBSCRIPTION else "bulk_lsn"],
+                own_lsn,
+            )
+            for name in subscriptions.subscriptions(setup.scope)
+        ]
+        usable = [slot for slot in slots if not subscriptions.lost(own, slot.name)]
+        keep(own, Source(setup.node_id, fork["term"]), usable)
+        return usable == slots
+
+    def renew(self, ticket: str) -> Json:
+        """Extend the migration's deadline, and return its mode."""
+        self._require_ticket(ticket)
+        self._migration_deadline = boot_time_s() + RENEW_TIMEOUT_S
+        return {"mode": fetch_one(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
+
+    def close(self, ticket: str) -> Json:
+        """End the migration's sessions, and admit no more. Return the :class:`Outcome`."""
+        self._require_ticket(ticket)
+        own = self._replicator.connection()
+        own.execute("UPDATE hsmx_cluster.migration SET closed = true")
+        self.load(own)
+        promotion.end_sessions(own, _SESSIONS)
+        return asdict(self._outcome(own))
+
+    def publish(self, ticket: str) -> Json:
+        """Share and guard the tables as they are now. Return the :class:`Outcome`."""
+        self._require_ticket(ticket)
+        outcome = self._outcome(self._replicator.connection())
+        self._replicator.share_present_tables(force=outcome.changed)
+        return asdict(outcome)
+
+    def end(self, ticket: str) -> Json:
+        """End the migration, whatever became of it. Return the :class:`Outcome`."""
+        self.close(ticket)
+        own = self._replicator.connection()
+        outcome = self._outcome(own)
+        with own.transaction():
+            [(_, _, term)] = own.execute(_OUTCOME).fetchall()
+            if outcome.changed:
+                subscriptions.pause(own)
+                state.mark_migrated(own, term)
+            if outcome.changed and term is not None:  # the migration's own writes must not go to quarantine
+                own.execute("UPDATE hsmx_cluster.node SET own_lsn = pg_current_wal_insert_lsn()")
+            own.execute("DELETE FROM hsmx_cluster.migration")
+        self.load(own)
+        return asdict(outcome)
+
+    def _outcome(self, own: Connection) -> Outcome:
+        [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
+        here = self._own_state()
+        return Outcome(mode, here.migrated or here.revision != former_revision, here.revision)
+
+    # -- on the active gateway ----------------------------------------------------------------------------------
+
+    def pause(self) -> Json:
+        """Refuse writes to shared rows, and wait until the other gateway has them all."""
+        self.require_idle()
+        own = self._replicator.connection()
+        if self._pause_deadline < math.inf:
+            raise _already_running(self._names()[1])
+        self._require_caught_up()  # no write is refused for a gateway that lags
+        try:
+            with own.transaction():
+                own.execute(_PAUSE)
+        except LockNotAvailable:
+            raise RequestRefused(
+                Sentence("A transaction on the active gateway has been open for too long."),
+                Sentence("Nothing was changed. Try again when it has ended."),
+            ) from None
+        self.load(own)
+        try:
+            self._require_caught_up()
+        except RequestRefused:
+            self.resume(cut_off=False)
+            raise
+        subscriptions.record_replicated(own)
+        return self.renew_pause()
+
+    def _require_caught_up(self) -> None:
+        reply = self._replicator.confirm(CATCH_UP_TIMEOUT_S)
+        if not reply["confirmed"] or not reply["writable"]:
+            name, peer_name = self._names()
+            raise _lacks_rows(peer_name, name)
+
+    def renew_pause(self) -> Json:
+        if self._pause_deadline == math.inf:
+            raise RequestRefused(
+                Sentence("%(name)s has resumed its writes.", name=self._names()[0]),
+                Sentence("Run `hsmx-cluster migrate` again."),
+            )
+        self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
+        return {}
+
+    def resume(self, cut_off: bool) -> Json:
+        """End a pause.
+
+        :param cut_off: the other gateway's tables may be migrated, so it must get no further rows.
+        """
+        if self._pause_deadline < math.inf:
+            own = self._replicator.connection()
+            if cut_off:
+                subscriptions.drop_all_slots(own)
+            own.execute(_RESUME)
+            self.load(own)
+        return {}
+
+    # -- before a planned failover ------------------------------------------------------------------------------
+
+    def share_new_tables(self) -> Json:
+        """On the active gateway: publish the tables of a migration by hand now. Return whether Alembic is in use."""
+        has_revision = not self.running and bool(self._own_state().revision)
+        if has_revision:
+            self._replicator.share_present_tables()
+        return {"has_revision": has_revision}
+
+    def obstacles(self) -> Json:
+        """On the passive gateway: refuse if it lacks rows of a migration by hand."""
+        if not self.running:
+            _refuse_for(self._obstacles())
+        return {}
+
+    def _obstacles(self) -> Iterator[Finding]:
+        with self._open_peer() as peer:
+            state.exchange_steps(self._replicator.connection(), peer)
+            sent = shared_tables(peer, PUBLICATIONS)
+        self._replicator.share_present_tables()
+        own = self._replicator.connection()
+        yield from state.skipped_step_findings(own, self._names()[0])
+        shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
+        yield from map(checks.being_copied, sorted(subscriptions.uncopied(own, shared)))
+
+    def _own_state(self) -> MigrationState:
+        own_state = state.read_state(self._replicator.connection())
+        assert own_state is not None
+        return own_state
+
+    def _names(self) -> tuple[str, str]:
+        setup = self._replicator.setup
+        return setup.name, setup.peer.name if setup.peer else ""
+
+    def require_idle(self) -> None:
+        if self.running:
+            raise _already_running(self._names()[0])
+
+    def _require_ticket(self, ticket: str) -> None:
+        if ticket != self._ticket:
+            raise RequestRefused(
+                Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
+            )
+
+
+def _has_rows(connection: Connection, name: Name) -> bool:
+    return bool(fetch_one(connection, f"SELECT EXISTS (SELECT FROM {table(*name).as_string(connection)})"))
+
+
+def _already_running(name: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("A migration is running on %(name)s.", name=name), Sentence("Wait for it to finish.")
+    )
+
+
+def _lacks_rows(passive: str, active: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
+        Sentence("Nothing was changed. Try again when the database is replicated."),
+    )
+
+
+def _refuse_for(findings: Iterable[Finding]) -> None:
+    if finding := next(iter(findings), None):
+        raise RequestRefused(finding.text, finding.remedy)

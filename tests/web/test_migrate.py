@@ -1,0 +1,109 @@
+"""``flask cluster migrate`` runs the host's program between the agent's steps, and never as root."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import Result
+from flask import Flask
+
+from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.replication.migration import cli
+from flask_hsmx_cluster.values import Json
+
+from .test_cli import run
+
+APP_USER = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
+
+
+class Agent:
+    """Answers the command's calls, and lists them."""
+
+    def __init__(self) -> None:
+        self.mode = "lead"
+        self.changed = True
+        self.refusals: dict[str, ClusterError] = {}
+        self.calls: list[str] = []
+
+    def call(self, verb: str, **arguments: Any) -> Json:
+        name = arguments.get("step", verb)
+        if name in self.refusals:
+            raise self.refusals[name]
+        if name == "status":
+            return {"node": {"role": "passive"}, "data": {"follows": True, "following": {"under_way": False}}}
+        if name != "renew":
+            self.calls.append(name)
+        return {"mode": self.mode, "changed": self.changed, "revision": "2", "active": "failover" in self.calls}
+
+
+@pytest.fixture
+def steps(monkeypatch: pytest.MonkeyPatch) -> Agent:
+    agent = Agent()
+    monkeypatch.setattr(cli, "call", agent.call)
+    return agent
+
+
+def migrate(app: Flask, script: str, *options: str) -> Result:
+    return run(app, "migrate", "--user", APP_USER.pw_name, *options, "--", "sh", "-c", script)
+
+
+def test_the_program_runs_as_the_user_with_the_ticket_and_the_restart_without(
+    app: Flask, steps: Agent, tmp_path: Path
+) -> None:
+    restarted = tmp_path / "restarted"
+    restart = shlex.join(["sh", "-c", f'echo "$(id -u) $PGOPTIONS" >{restarted}'])
+    script = (
+        f'[ "$(id -u)" = {APP_USER.pw_uid} ] && [ "${{PGOPTIONS##*=}}" = "${{PGAPPNAME##* }}" ] && [ "$PGOPTIONS" ]'
+    )
+    result = migrate(app, script, "--then", restart)
+    assert result.exit_code == 0, result.output
+    assert steps.calls == ["begin", "close", "publish", "maintenance", "failover", "end"]
+    assert restarted.read_text().split() == [str(os.geteuid())]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (("--user", "root"), "do not run as root"),
+        (("--user", "0"), "do not run as root"),
+        (("--user", "no such user"), "There is no user"),
+        (("--user", APP_USER.pw_name, "--then", "'"), "is not a command"),
+    ],
+)
+def test_bad_input_is_refused_before_any_write_pauses(
+    app: Flask, steps: Agent, options: tuple[str, ...], message: str
+) -> None:
+    result = run(app, "migrate", *options, "--", "true")
+    assert message in result.output
+    assert (result.exit_code, steps.calls) == (1, [])
+
+
+@pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])
+def test_only_a_leading_gateway_that_has_changed_takes_over(app: Flask, steps: Agent, mode: str, changed: bool) -> None:
+    steps.mode = mode
+    steps.changed = changed
+    assert migrate(app, "true").exit_code == 0
+    assert steps.calls == ["begin", "close", "publish", "end"]
+
+
+@pytest.mark.parametrize(("changed", "remedy"), [(False, "was not changed"), (True, "--in-place")])
+def test_a_failed_program_ends_the_migration_and_names_the_next_step(
+    app: Flask, steps: Agent, changed: bool, remedy: str
+) -> None:
+    steps.changed = changed
+    result = migrate(app, "exit 3")
+    assert "has failed with status 3" in result.output
+    assert remedy in result.output
+    assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
+
+
+def test_the_program_is_stopped_when_the_other_gateway_writes_again(app: Flask, steps: Agent) -> None:
+    steps.refusals["renew"] = RequestRefused("gateway-a has resumed its writes.")
+    result = migrate(app, "exec sleep 600")
+    assert "has resumed its writes" in result.output
+    assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
