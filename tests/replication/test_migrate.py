@@ -87,6 +87,7 @@ def test_the_command_migrates_every_row_once_and_keeps_local_columns(form: Form)
     a.sql("INSERT INTO log VALUES (1)")
 
 
+@pytest.mark.thorough
 def test_a_failed_migration_changes_nothing_and_replication_goes_on(form: Form) -> None:
     gateways, history = form(EUROS, sql("SELECT 1 / 0"))
     with pytest.raises(DBAPIError, match="division by zero"):
@@ -159,6 +160,7 @@ def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
                 connection.execute(statement)
 
 
+@pytest.mark.thorough
 def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))

@@ -302,15 +302,14 @@ class Migrator:
     # -- before a planned failover ------------------------------------------------------------------------------
 
     def share_new_tables(self) -> Json:
-        """On the active gateway: publish the tables of a migration by hand now. Return whether Alembic is in use."""
-        has_revision = not self.running and bool(self._own_state().revision)
-        if has_revision:
+        """On the active gateway: publish the tables of a migration by hand now."""
+        if not self.running and self._own_state().revision:
             self._replicator.share_present_tables()
-        return {"has_revision": has_revision}
+        return {}
 
     def obstacles(self) -> Json:
         """On the passive gateway: refuse if it lacks rows of a migration by hand."""
-        if not self.running:
+        if not self.running and self._own_state().revision:
             _refuse_for(self._obstacles())
         return {}
 

@@ -99,15 +99,14 @@ class Migrations:
 
         :raises RequestRefused: it lacks some.
         """
+        if not self._worker.shared:
+            return
         try:
-            checks = (
-                self._worker.shared and self._worker.ask("migration_share_new_tables", ASK_TIMEOUT_S)["has_revision"]
-            )
+            self._worker.ask("migration_share_new_tables", ASK_TIMEOUT_S)
         except ClusterError:  # a failover away from a failed database needs nothing of it
             return
         try:
-            if checks:
-                self._rpc.ask("migration_obstacles", ASK_TIMEOUT_S)
+            self._rpc.ask("migration_obstacles", ASK_TIMEOUT_S)
         except RequestRefused as error:
             if error.message != NOT_UNDERSTOOD:
                 raise

@@ -115,6 +115,11 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
         )
 
 
+def is_pending(*connections: Connection) -> bool:
+    """Return whether the command has begun to migrate one of these databases, and they have not resynced since."""
+    return any(state.running or state.migrated for state in map(read_state, connections) if state is not None)
+
+
 def revision_name(revision: str) -> str:
     """Return a revision as Alembic's commands take it."""
     return revision or "base"
