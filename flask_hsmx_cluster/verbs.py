@@ -15,6 +15,7 @@ from .firewall.rules import MOST_PEERS
 from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 from .rehearsal.sheet import SHEET_ID
 from .rehearsal.window import DAYS, MAX_ZONE, TIME_OF_DAY
+from .replication.migration.config import TICKET_PATTERN
 from .replication.quarantine.filter import ROW_STATES, VALUES
 from .settings.model import CONFIRM_WITHIN_S
 
@@ -418,6 +419,16 @@ VERBS: dict[str, Verb] = {
             patient=True,
         ),
         # Shared data
+        Verb(
+            "migration",
+            ADMINISTER,
+            90,
+            arguments={
+                "step": choice("begin", "renew", "close", "publish", "end"),
+                "ticket": matching(TICKET_PATTERN),
+                "in_place": BOOLEAN.optional(),
+            },
+        ),
         Verb("verify", ADMINISTER, 30, "POST data/verify", "Start comparing both gateways' data", patient=True),
         Verb("repair_data", ADMINISTER, 30, "POST data/repair", "Start repairing the rows that differ", patient=True),
         Verb("verified", VIEW, 30, "GET data/verify", "Progress or result of the comparison", patient=True),

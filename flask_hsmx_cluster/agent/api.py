@@ -221,6 +221,8 @@ class AgentAPI(AgentStatus, DataVerbs):
         if not force:
             if self._files and not self._files.await_delivery():
                 self._readiness.require_ready(force)
+            if self._migrations:
+                self._migrations.require_complete()
             self._warm_up()
 
     def _hand_over(self) -> dict[str, Any]:
@@ -270,6 +272,9 @@ class AgentAPI(AgentStatus, DataVerbs):
         result = self._request("maintenance", on=on, duration_s=duration_s, **forced(force))
         self._store.set_maintenance_until(Moment.after(duration_s) if on else None)
         return result
+
+    def migration(self, step: str, ticket: str, in_place: bool = False) -> dict[str, Any]:
+        return self._migrations.step(step, ticket, in_place) if self._migrations else {"mode": ""}
 
     def pppoe(self, name: str, connect: bool) -> dict[str, Any]:
         self._cluster.require_heads()

@@ -33,6 +33,7 @@ from ..readiness import Proof
 from ..rehearsal.manager import RehearsalManager
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
+from ..replication.migration.manager import Migrations
 from ..replication.quarantine.admin import DataAdmin
 from ..replication.server_proofs import ServerProofs
 from ..sentence import Sentence, joined
@@ -112,6 +113,7 @@ class Agent(ABC):
         self._data_admin = (
             DataAdmin(self._cluster, self._rpc, replicator, self._data.seen) if replicator and self._data else None
         )
+        self._migrations = Migrations(self._cluster, self._rpc, replicator) if replicator else None
         self._services = (
             ServicesManager(self._cluster, self._rpc, *services, heartbeat.listen_to_children) if services else None
         )

@@ -14,6 +14,7 @@ from ..pppoe import cli as pppoe_cli
 from ..rehearsal import cli as rehearsal_cli
 from ..renewal import cli as renewal_cli
 from ..replication import cli as replication_cli
+from ..replication.migration import cli as migration_cli
 from ..replication.quarantine import cli as quarantine_cli
 from ..services import cli as services_cli
 from ..settings import cli as settings_cli
@@ -27,6 +28,7 @@ __all__ = [
     "firewall_cli",
     "history_cli",
     "installation_cli",
+    "migration_cli",
     "networks_cli",
     "notify_cli",
     "operate",

@@ -217,6 +217,7 @@ _KINDS = {
     "verified": Sentence("Data compared: equal"),
     "verify_differs": Sentence("Data compared: different"),
     "verify_undecided": Sentence("Data compared: could not tell"),
+    "migration": Sentence("Migration"),
     "data_repaired": Sentence("Data repaired"),
     "verify_failed": Sentence("Data comparison failed"),
     "replaced": Sentence("Other gateway replaced"),

@@ -17,8 +17,9 @@ from ..errors import ClusterError, Finding, blocking_first
 from ..logs import Trouble
 from ..sentence import Sentence, joined
 from . import access, subscriptions, table_checks
-from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
+from .catalog import Name, SchemaMismatch, SharedTable, counterparts, published, shared_tables
 from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
+from .migration import state as migration_state
 from .names import PUBLICATIONS, SCHEMA
 from .quarantine import archived_copies
 from .row_sql import Rows
@@ -79,6 +80,9 @@ def look(connection: Connection, gateway: CheckedGateway, peer: Connection | Non
     """
     result = CheckReport()
     with failures(Sentence("The shared tables cannot be inspected")):
+        if peer is not None:
+            migration_state.exchange_steps(connection, peer)
+        result.findings += migration_state.skipped_step_findings(connection, gateway.name)
         declared, now = gateway.declared, table_checks.present_scope(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
@@ -90,7 +94,7 @@ def look(connection: Connection, gateway: CheckedGateway, peer: Connection | Non
         result.renew = bool(missing or now != gateway.scope or subscriptions.adjustments(connection, now))
         if missing:
             result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
-    if peer is not None:
+    if peer is not None and not migration_state.is_pending(connection, peer):  # else not_following has the remedy
         found = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
         result.findings += found
         if not any(finding.blocking for finding in found):
@@ -119,6 +123,7 @@ def require_same(connection: Connection, peer: Connection, scope: Scope, name: s
 
     :raises SchemaMismatch: it cannot; with the reason and the remedy.
     """
+    migration_state.require_same_revision(connection, peer, name, peer_name)
     blocking = [finding for finding in compare(connection, peer, scope, name, peer_name) if finding.blocking]
     if blocking:
         more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
@@ -195,15 +200,19 @@ def _being_copied(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
-                yield Finding(
-                    "table_copying",
-                    Sentence(
-                        "The new table %(name)s has not been copied yet. Its rows would be missing after a failover.",
-                        name=".".join(name),
-                    ),
-                    Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
-                    blocking=False,
-                )
+                yield being_copied(name)
+
+
+def being_copied(name: Name) -> Finding:
+    return Finding(
+        "table_copying",
+        Sentence(
+            "The new table %(name)s has not been copied yet. Its rows would be missing after a failover.",
+            name=".".join(name),
+        ),
+        Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
+        blocking=False,
+    )
 
 
 def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:

@@ -117,7 +117,7 @@ def promote(
         connection.execute(_DISABLE)
         # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
         # would cost 10 ms, or 1 s if the peer is frozen.
-        _end(connection, _APPLYING)
+        end_sessions(connection, _APPLYING)
         applied = {name: lsn for name, lsn, _ in _reached(connection)}
         main, bulk = (applied.get(name, NOWHERE) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
@@ -175,10 +175,10 @@ def warm_up(connection: Connection, sequences: Sequences) -> None:
 
 def end_following(connection: Connection) -> None:
     """Terminate the sessions of an initial copy, a rejoin or a check. They change rows and subscriptions."""
-    _end(connection, _FOLLOWING)
+    end_sessions(connection, _FOLLOWING)
 
 
-def _end(connection: Connection, sessions: bytes) -> None:
+def end_sessions(connection: Connection, sessions: bytes) -> None:
     """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
     deadline = time.monotonic() + MAX_END_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:

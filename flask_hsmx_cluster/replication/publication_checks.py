@@ -67,6 +67,7 @@ _TABLES_DIGEST: Final = b"""
 SELECT coalesce(sum(hashtext(concat(c.oid, relname, relreplident,
     ARRAY(SELECT xmin::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum),
     ARRAY(SELECT concat(tgname, tgenabled) FROM pg_trigger WHERE tgrelid = c.oid ORDER BY tgname)))), 0)
+    + (SELECT count(*) FROM hsmx_cluster.new_table) + (SELECT count(*) FROM hsmx_cluster.migration_step)
 FROM hsmx_cluster.publication_row JOIN pg_class c ON c.oid = member
 """
 

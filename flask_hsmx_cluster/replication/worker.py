@@ -34,6 +34,7 @@ from .commit_mode import FlushControl, FollowerMonitor
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
 from .follow import Following, Other
+from .migration.database import Migrator
 from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import bring_up_to_date, renew_secrets
 from .quarantine import archived_copies
@@ -100,6 +101,7 @@ class Replicator:
             lambda: self._flush_control.ensure_running(restart=True),
         )
         self.checking = Checking(lambda: self._open(FOLLOWING))
+        self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
         self.quarantine = QuarantineView(
             self.connection, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine")
         )
@@ -122,6 +124,7 @@ class Replicator:
             self._part(connection)
         bring_up_to_date(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
+        self.migrator.load(connection)
         self._declared = setup.scope
         setup = self._setup = replace(setup, scope=table_checks.present_scope(connection, setup.scope))
         if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
@@ -139,6 +142,11 @@ class Replicator:
         self._sequences = Sequences(connection, setup.scope)
         self.audit.resume(connection, setup, self._declared)
         return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
+
+    def share_present_tables(self, force: bool = False) -> None:
+        """Configure again if a migration has changed the shared tables."""
+        if force or table_checks.present_scope(self.connection(), self._declared) != self.setup.scope:
+            self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
 
     def _forget_promoter(self) -> None:
         with self._promoting:
@@ -266,6 +274,8 @@ class Replicator:
 
     def check(self, passive: bool) -> dict[str, Any]:
         """Start the checks of :mod:`.checks` in the background."""
+        if self.migrator.running:
+            return {"number": self.checking.state()["number"]}
         setup = self.setup
         peer_name = setup.peer.name if setup.peer else ""
         looked_at = checks.CheckedGateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
@@ -435,7 +445,7 @@ class Replicator:
         self._read_only = []
         if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
-        if self._sequences is not None:
+        if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.now(connection)
             self._warm_up(self._sequences)
         streams = subscriptions.streams(connection)
@@ -457,6 +467,7 @@ class Replicator:
         """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
         enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
         unfinished = fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
+        unfinished = unfinished and not self.migrator.running  # a leading gateway has only its own mark there
         return enabled == set(subscriptions.subscriptions(self.setup.scope)) and not unfinished
 
     def fork(self) -> dict[str, Any]:
@@ -485,6 +496,7 @@ class Replicator:
             )
         if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused(Sentence("This gateway has become active."))
+        self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self._applied = {}  # these positions may refer to another WAL history
         due, self._stalled = self._stalled and not self.following.state()["error"], False  # fix that error first
         stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
@@ -495,6 +507,9 @@ class Replicator:
         """On the passive gateway: begin to compare the shared tables with the active one's."""
         setup = self.setup
         self._require_peer()
+        if self.migrator.running and mode == "scheduled":
+            return self.verifying.state()
+        self.migrator.require_idle()
         return self.verifying.begin(self._open_peer, self._open, setup.scope, setup.node_id, mode)
 
     def look(self) -> dict[str, Any]:
@@ -512,9 +527,12 @@ class Replicator:
         server = dict(zip(keys, values, strict=True))
         self.commits.notice_name(server["synchronous_standby"])
         self.audit.notice_reload(reloaded_at)
+        self.migrator.expire(active=server["writable"])
         following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
         streams = subscriptions.streams(connection)
         checked = self.checking.state()
+        if self.migrator.running:
+            checked |= {"findings": [], "renew": False}
         listening = not_listening(connection, self.setup.listen)
         findings = (*self._read_only, *listening, *self.audit.findings(), *self.commits.findings())
         urgent = [finding.as_dict() for finding in findings]
@@ -566,6 +584,7 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
     )
     return {
         **{method.__name__: method for method in same_name},
+        **replicator.migrator.verbs(),
         "configure": lambda setup, keep_lease: replicator.configure(config_from(setup), keep_lease),
         "yield": replicator.yield_data,
         "quarantine": replicator.quarantine.page,

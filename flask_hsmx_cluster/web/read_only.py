@@ -13,6 +13,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from ..errors import ClusterError, NotActive
 from ..extension import state
+from ..replication.migration.config import PAUSED_MESSAGE
 from ..signals import write_refused
 from ..translate import gettext as _
 from .page import http_status, json_error, wants_json
@@ -30,7 +31,7 @@ def is_refusal(error: BaseException) -> bool:
     """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, comes from the write fence."""
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
-    return code == SQLSTATE and str(original).startswith(MESSAGE_PREFIX)
+    return code == SQLSTATE and str(original).startswith((MESSAGE_PREFIX, PAUSED_MESSAGE))
 
 
 def refused_write(error: BaseException) -> Response | None:

@@ -26,6 +26,7 @@ from .pages import DOCS, REPOSITORY, Block, blocks
 
 #: Programs that a gateway has, and the machine that runs this test may lack.
 ON_A_GATEWAY = {
+    "hsmx-cluster",
     "apt-get",
     "curl",
     "flask",
