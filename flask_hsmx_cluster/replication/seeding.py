@@ -50,10 +50,8 @@ BEGIN
     THEN
         RETURN false;
     END IF;
-    IF to_regprocedure('hsmx_cluster.migrating()') IS NOT NULL THEN
-        IF hsmx_cluster.migrating() THEN
-            RETURN false;  -- it may write without the lease
-        END IF;
+    IF hsmx_cluster.migrating() THEN
+        RETURN false;  -- it may write without the lease
     END IF;
     family := ARRAY(
         WITH RECURSIVE heirs (relation) AS (
