@@ -6,6 +6,7 @@ caller needs no file permissions.
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 import time
@@ -381,5 +382,10 @@ def remove_file(connection: Connection, path: str) -> bool:
 
 
 def data_file(connection: Connection, name: str) -> str:
-    """Return the path of a file in the server's data directory."""
-    return f"{fetch_one(connection, 'SHOW data_directory')}/{name}"
+    """Return the absolute path of a file that is named as in a setting: a relative name is in the data directory."""
+    return posixpath.join(str(fetch_one(connection, "SHOW data_directory")), name)
+
+
+def file_exists(connection: Connection, name: str) -> bool:
+    """Return whether the server has a file, named as for :func:`data_file`."""
+    return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

@@ -11,18 +11,18 @@ from psycopg import sql
 
 from ..errors import Finding
 from ..sentence import Sentence
+from . import server_certificate
 from .access import checked_addresses, hba_error
-from .connections import Connection, data_file, fetch_one
+from .connections import Connection, data_file, fetch_one, file_exists
 from .names import PUBLICATIONS
 from .prepare import change_settings, reload_until_applied
 from .requirements import (
     PREPARE,
-    SERVER_CERTIFICATE,
-    SERVER_KEY,
     SETTINGS,
     Setting,
     configured,
     listening,
+    required_settings,
     state,
 )
 
@@ -135,9 +135,9 @@ def writes_hindered(connection: Connection, host_role: str) -> Iterator[Finding]
 
 def certificate_missing(connection: Connection) -> Iterator[Finding]:
     """Yield a finding if the server's certificate or key is gone. The running server still has both in memory."""
-    for name in ("ssl_cert_file", "ssl_key_file"):
+    for name in server_certificate.STANDARD.settings:
         path = fetch_one(connection, "SELECT current_setting(%s)", name)
-        if path in (SERVER_CERTIFICATE, SERVER_KEY) and not _exists(connection, path):
+        if not file_exists(connection, path):
             yield Finding(
                 "database_configuration",
                 Sentence("%(path)s does not exist.", path=data_file(connection, path)),
@@ -151,7 +151,10 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
     :param listen: this gateway's link addresses. Those on which the server listens now must stay.
     """
     present = configured(connection)
-    wrong = [setting for setting in SETTINGS if state(setting, present) == "wrong"]
+    settings = required_settings(connection)
+    wrong = [setting for setting in settings if state(setting, present) == "wrong"]
+    unnamed = [name for name in server_certificate.STANDARD.settings if not present[name][1]]
+    wrong += [setting for setting in settings if setting.name in unnamed]  # see prepare._install_certificate
     restart_names = ["listen_addresses", *(setting.name for setting in SETTINGS if setting.restart)]
     at_restart = {name: (present[name][1] or present[name][0], "") for name in restart_names if name in present}
     if unset := [name for name in at_restart if not present[name][1]]:
@@ -166,7 +169,7 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
     values = {setting.name: setting.value for setting in wrong if _may_restore(connection, setting, present)}
     if values:
         change_settings(connection, values)
-        reload_until_applied(connection, [setting for setting in SETTINGS if setting.name in values])
+        reload_until_applied(connection, [setting for setting in settings if setting.name in values])
     return list(values)
 
 
@@ -176,9 +179,5 @@ def _may_restore(connection: Connection, setting: Setting, present: dict[str, tu
     if setting.name == _WAL_LIMIT:
         return int(present[_WAL_LIMIT][0]) < 0
     if setting.name.startswith("ssl"):  # the server would not start without the files
-        return _exists(connection, SERVER_CERTIFICATE) and _exists(connection, SERVER_KEY)
+        return server_certificate.locate(connection).exist(connection)
     return True
-
-
-def _exists(connection: Connection, name: str) -> bool:
-    return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import json
 import secrets
 import time
@@ -13,17 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
-from cryptography.x509.oid import NameOID
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
 from ..sentence import Sentence
 from ..values import Address
+from . import server_certificate
 from .access import (
     PEER_CERTIFICATE,
     checked_addresses,
@@ -51,19 +46,21 @@ from .quarantine import archived_copies
 from .requirements import (
     RECEIVER_TIMEOUT,
     ROLE_SETTINGS,
-    SERVER_CERTIFICATE,
-    SERVER_KEY,
     SETTINGS,
     Setting,
     check_server,
     configured,
     listening,
     missing_role_settings,
+    required_settings,
     state,
 )
+from .server_certificate import CertificateFiles, belong_together, new_certificate
 
 #: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
 ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
+#: The comment on the agent's role has a copy of that file, which a major upgrade leaves behind.
+_ORIGINALS_COPY = "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_roles WHERE rolname = %s"
 _AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
 #: Versions 0.1 and 0.2 turned this on without need. It makes PostgreSQL 18 log each row that replication changes.
 COMMIT_TIMESTAMPS = "track_commit_timestamp"
@@ -121,6 +118,7 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     reverted = _revert_commit_timestamps(connection, changes)
     restart = _settings(connection, addresses, changes) or reverted
     make_roles(connection, changes)
+    _save_originals(connection, _load_originals(connection))  # now the role can take its copy
     if write_access(connection, present_access(connection) or ()):
         changes.append(
             Change(
@@ -137,6 +135,9 @@ def bring_up_to_date(connection: Connection) -> None:
     """Update an older version's preparation. Replication needs no restart for that."""
     make_roles(connection, [])
     with suppress(DatabaseFailure):  # the audit names a server that refuses ALTER SYSTEM
+        if originals := _load_originals(connection):
+            _save_originals(connection, originals)
+        move_certificate(connection)
         _revert_commit_timestamps(connection, [])
         if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
             change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
@@ -147,15 +148,39 @@ def bring_up_to_date(connection: Connection) -> None:
 
 
 def _certificate(connection: Connection, changes: list[Change]) -> str:
-    paths = [data_file(connection, name) for name in (SERVER_CERTIFICATE, SERVER_KEY)]
-    certificate, key = (read_file(connection, path) or b"" for path in paths)
-    if not _belong_together(certificate, key):
+    """Give the server the cluster's certificate, a new one unless it has one; return it."""
+    former = server_certificate.locate(connection)
+    certificate, key = former.read(connection)
+    is_new = not belong_together(certificate, key)  # also after a crash between writing the two
+    if is_new:
         certificate, key = new_certificate()
-        # A crash in between leaves a mismatched pair, which the next run detects.
-        write_file(connection, paths[1], key)
-        write_file(connection, paths[0], certificate)
-        changes.append(Change(SERVER_CERTIFICATE, "", "a new self-signed certificate, which the other gateway pins"))
+    files = _install_certificate(connection, former, certificate, key)
+    if is_new:
+        changes.append(Change(files.certificate, "", "a new self-signed certificate, which the other gateway pins"))
+    elif files != former:
+        changes.append(Change("ssl_cert_file", former.certificate, files.certificate))
     return certificate.decode()
+
+
+def move_certificate(connection: Connection) -> None:
+    """Move the certificate of a prepared server to where a major upgrade keeps it."""
+    if former := server_certificate.configured_files(connection):
+        certificate, key = former.read(connection)
+        if belong_together(certificate, key):
+            _install_certificate(connection, former, certificate, key)
+
+
+def _install_certificate(
+    connection: Connection, former: CertificateFiles, certificate: bytes, key: bytes
+) -> CertificateFiles:
+    files = server_certificate.store(connection, certificate, key)
+    # PostgreSQL's default names are set too, because pg_upgradecluster overwrites them in postgresql.conf.
+    if not files.settings.items() <= _auto_conf(connection).items():
+        change_settings(connection, files.settings)
+        _reload_and_wait(connection)
+    if files != former:
+        _remove_files(connection, [former.key, former.certificate])
+    return files
 
 
 def renew_secrets(connection: Connection, path: Path) -> None:
@@ -170,47 +195,13 @@ def renew_secrets(connection: Connection, path: Path) -> None:
     with failures(Sentence("The database's certificate cannot be renewed")):
         # The server would not start with a mismatched pair. While running, it keeps the old certificate.
         change_settings(connection, {"ssl": "off"})
-        write_file(connection, data_file(connection, SERVER_KEY), key)
-        write_file(connection, data_file(connection, SERVER_CERTIFICATE), certificate)
+        server_certificate.locate(connection).write(connection, certificate, key)
         change_settings(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
     with connection.transaction():  # keeps the old password if the disk is full
         set_password(connection, AGENT_ROLE, password)
         Credentials(make_conninfo(stored.dsn, password=password), certificate.decode()).save(path)
-
-
-def new_certificate() -> tuple[bytes, bytes]:
-    """Return a self-signed certificate and its key, as PEM.
-
-    It is pinned and never expires, so a gateway with a wrong clock still reaches its peer.
-    """
-    key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hsmx_cluster database")])
-    certificate = (
-        x509.CertificateBuilder()
-        .subject_name(name)
-        .issuer_name(name)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))
-        .not_valid_after(datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC))
-        # Not a CA, so pinning it trusts only this server.
-        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .sign(key, SHA256())
-    )
-    return (
-        certificate.public_bytes(Encoding.PEM),
-        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
-    )
-
-
-def _belong_together(certificate: bytes, key: bytes) -> bool:
-    try:
-        public = load_pem_private_key(key, None).public_key()
-        return bool(x509.load_pem_x509_certificate(certificate).public_key() == public)
-    except (ValueError, TypeError):
-        return False
 
 
 # ---- settings ----
@@ -271,19 +262,25 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
     content = read_file(connection, data_file(connection, ORIGINAL_SETTINGS))
     if content is not None:
         return dict(json.loads(content))
+    with suppress(TypeError, ValueError):  # there is no role, or its comment is not the copy
+        return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
     present = _auto_conf(connection)
-    if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
+    files = server_certificate.configured_files(connection)
+    if files is None:
         return {}
     # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
     released = {setting.name: setting.value for setting in SETTINGS}
-    released |= {"wal_receiver_timeout": "3s", COMMIT_TIMESTAMPS: "on"}
+    released |= {"wal_receiver_timeout": "3s", COMMIT_TIMESTAMPS: "on", **files.settings}
     return {name: None for name, value in released.items() if present.get(name) == value}
 
 
 def _save_originals(connection: Connection, former: Mapping[str, str | None]) -> None:
-    path, content = data_file(connection, ORIGINAL_SETTINGS), json.dumps(former, indent=2).encode()
-    if read_file(connection, path) != content:
-        write_file(connection, path, content)
+    path = data_file(connection, ORIGINAL_SETTINGS)
+    content = json.dumps(former, indent=2)
+    if read_file(connection, path) != content.encode():
+        write_file(connection, path, content.encode())
+    if fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE) not in (None, content):
+        connection.execute(sql.SQL("COMMENT ON ROLE {} IS {}").format(sql.Identifier(AGENT_ROLE), content))
 
 
 def _alter_system(connection: Connection, name: str, value: str | None) -> None:
@@ -299,7 +296,7 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     """Correct unsuitable settings; return whether a restart is needed."""
     present = configured(connection)
     value, waiting = present["listen_addresses"]
-    wanted = [listening(waiting or value, listen), *SETTINGS]
+    wanted = [listening(waiting or value, listen), *required_settings(connection)]
     wrong = [setting for setting in wanted if state(setting, present) == "wrong"]
     change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
@@ -321,6 +318,19 @@ def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> d
         states = {setting.name: state(setting, present) for setting in wanted}
         if "wrong" not in states.values() or time.monotonic() > deadline:
             return states
+        time.sleep(0.02)
+
+
+def _reload_and_wait(connection: Connection) -> None:
+    """Reload the configuration, and wait until this session has it."""
+    loaded_at = fetch_one(connection, "SELECT pg_conf_load_time()")
+    reload_configuration(connection)
+    deadline = time.monotonic() + RELOAD_TIMEOUT_S
+    while fetch_one(connection, "SELECT pg_conf_load_time()") == loaded_at:
+        if time.monotonic() > deadline:
+            raise DatabaseFailure(
+                Sentence("PostgreSQL does not reload its configuration."), Sentence("Check the PostgreSQL log.")
+            )
         time.sleep(0.02)
 
 
@@ -415,14 +425,18 @@ def unprepare(connection: Connection) -> Removal:
     :param connection: a superuser's autocommit connection to the host's database.
     :raises DatabaseFailure: the server refused; a later run continues from there.
     """
+    if originals := _load_originals(connection):
+        _save_originals(connection, originals)  # the role may have the only copy
+    files = server_certificate.locate(connection)
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_access(connection):
         removed.append("pg_hba.conf")
     removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
-    _wait_for_certificate(connection)
-    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, ORIGINAL_SETTINGS):  # a rerun needs the last one
-        if remove_file(connection, data_file(connection, name)):
-            removed.append(name)
+    _reload_and_wait(connection)
+    # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
+    if not server_certificate.is_in_use(connection, files):
+        removed += _remove_files(connection, [files.key, files.certificate])
+    removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])  # a rerun needs the last one
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
     return Removal(tuple(removed), tuple(archive.name for archive in archived_copies.sets(connection)), restart)
 
@@ -445,15 +459,6 @@ def _drop_role(connection: Connection, role: str) -> bool:
         return True
 
 
-def _wait_for_certificate(connection: Connection) -> None:
-    """Wait until the server uses its original certificate. It would not start if the configured one were deleted."""
-    with failures(Sentence("PostgreSQL cannot reload its configuration")):
-        connection.execute("SELECT pg_reload_conf()")
-        deadline = time.monotonic() + RELOAD_TIMEOUT_S
-        while fetch_one(connection, "SHOW ssl_cert_file") == SERVER_CERTIFICATE:
-            if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence("PostgreSQL still uses %(file)s.", file=SERVER_CERTIFICATE),
-                    Sentence("Remove ssl_cert_file from its configuration."),
-                )
-            time.sleep(0.02)
+def _remove_files(connection: Connection, names: Sequence[str]) -> list[str]:
+    """Remove files of the server, and return those that existed."""
+    return [name for name in names if remove_file(connection, data_file(connection, name))]

@@ -12,18 +12,18 @@ from typing import Any, Final
 from ..errors import Finding, blocking_first, cause_of
 from ..sentence import Sentence
 from ..values import Address
-from . import table_checks
+from . import server_certificate, table_checks
 from .access import checked_addresses, present_access
 from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
 
 MIN_VERSION = 15
+#: The newest major version that the tests have run on.
+MAX_TESTED_VERSION = 18
 PREPARE = Sentence("Run `flask cluster database prepare` as root.")
 #: How long a link address may take to answer, s.
 PROBE_TIMEOUT_S = 1.0
-#: Files in the data directory.
-SERVER_CERTIFICATE, SERVER_KEY = "hsmx_cluster_server.crt", "hsmx_cluster_server.key"
 # PostgreSQL's SSLRequest. The reply is "S" if the server supports TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 #: The findings must fit into one pairing message.
@@ -120,10 +120,14 @@ SETTINGS = (
     Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
     Setting("max_worker_processes", "24", _between(24), restart=True),
     Setting("event_triggers", "on", _exactly("on")),
-    Setting("ssl_cert_file", SERVER_CERTIFICATE, _exactly(SERVER_CERTIFICATE)),
-    Setting("ssl_key_file", SERVER_KEY, _exactly(SERVER_KEY)),
     Setting("ssl", "on", _exactly("on")),
 )
+
+
+def required_settings(connection: Connection) -> list[Setting]:
+    """Return :data:`SETTINGS`, preceded by those that name this server's certificate."""
+    files = server_certificate.locate(connection)
+    return [*(Setting(name, value, _exactly(value)) for name, value in files.settings.items()), *SETTINGS]
 
 
 def listening(present: str, wanted: Sequence[Address]) -> Setting:
@@ -145,7 +149,7 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
 
 def configured(connection: Connection) -> dict[str, tuple[str, str]]:
     """Return each required setting's effective value (in its base unit) and its value in the configuration files."""
-    names = ["listen_addresses", *(setting.name for setting in SETTINGS)]
+    names = ["listen_addresses", *server_certificate.STANDARD.settings, *(setting.name for setting in SETTINGS)]
     with failures(Sentence("PostgreSQL's settings cannot be read")):
         return {name: (value, waiting or "") for name, value, waiting in connection.execute(_CONFIGURED, (names,))}
 
@@ -185,7 +189,7 @@ def check(
     findings = list(check_server(connection))
     if findings:
         return findings
-    for look in (check_settings, durability, _encoding, _roles, _access):
+    for look in (check_settings, durability, untested_version, _encoding, _roles, _access):
         findings += look(connection)
     for address in listen:
         findings += _probe_tls(address, int(fetch_one(connection, "SHOW port")))
@@ -229,7 +233,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
     """Yield the required settings that are not in force."""
     present = configured(connection)
     waiting = []
-    for setting in SETTINGS:
+    for setting in required_settings(connection):
         found = state(setting, present)
         if found == "waits":
             waiting.append(setting.name)
@@ -265,6 +269,23 @@ def durability(connection: Connection) -> Iterator[Finding]:
                 ),
                 blocking=blocking,
             )
+
+
+def untested_version(connection: Connection) -> Iterator[Finding]:
+    """Yield a warning if the server is newer than those that the cluster was tested with."""
+    major = connection.info.server_version // 10000
+    if major > MAX_TESTED_VERSION:
+        yield Finding(
+            "database_untested",
+            Sentence(
+                "PostgreSQL %(version)s is newer than the versions that the cluster was tested with (up to "
+                "%(tested)s).",
+                version=major,
+                tested=MAX_TESTED_VERSION,
+            ),
+            Sentence("Install a firmware that supports it. Until then, rehearse a failover and compare the data."),
+            blocking=False,
+        )
 
 
 def _encoding(connection: Connection) -> Iterator[Finding]:

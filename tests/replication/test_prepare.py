@@ -103,13 +103,13 @@ def test_no_secret_is_in_the_log(ready: Ready) -> None:
     assert 'CREATE ROLE "hsmx_cluster_agent"' in ready.log
     password = conninfo_to_dict(ready.credentials.dsn)["password"]
     assert isinstance(password, str)
-    key = (ready.server.data / "hsmx_cluster_server.key").read_text().splitlines()[1]
+    key = (ready.server.data / "server.key").read_text().splitlines()[1]
     for secret in (password, key, "SCRAM-SHA-256$", "PRIVATE KEY"):
         assert secret not in ready.log
 
 
 def test_the_servers_key_is_its_own(ready: Ready) -> None:
-    key = ready.server.data / "hsmx_cluster_server.key"
+    key = ready.server.data / "server.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.stat().st_uid == ready.server.data.stat().st_uid
 

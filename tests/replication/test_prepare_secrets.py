@@ -11,8 +11,9 @@ import pytest
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import AGENT_ROLE
-from flask_hsmx_cluster.replication.prepare import new_certificate, prepare
+from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check
+from flask_hsmx_cluster.replication.server_certificate import new_certificate
 from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
@@ -37,18 +38,18 @@ def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> N
     with pytest.raises(DatabaseFailure, match="password authentication failed") as caught:
         connect(former.dsn)
     assert "flask cluster database prepare" in caught.value.remedy
-    assert (ready.server.data / "hsmx_cluster_server.crt").read_text() == renewed.certificate
+    assert (ready.server.data / "server.crt").read_text() == renewed.certificate
     with ready.server.connect() as connection:
         assert check(connection) == [] and prepare(connection, stored=renewed).changes == ()
         # As after a power cut amid it: the server starts, and preparing mends the rest.
         connection.execute("ALTER SYSTEM SET ssl = off")
-        (ready.server.data / "hsmx_cluster_server.key").write_bytes(new_certificate()[1])
+        (ready.server.data / "server.key").write_bytes(new_certificate()[1])
     ready.server.kill()
     ready.server.start()
     with ready.server.connect() as connection:
         done = prepare(connection, stored=former)
         assert {change.what for change in done.changes} == {
-            "hsmx_cluster_server.crt",
+            "server.crt",
             "ssl",
             f"password of {AGENT_ROLE}",
         }

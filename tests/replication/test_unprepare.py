@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commands, prepare
+from flask_hsmx_cluster.replication import commands, prepare, server_certificate
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import Replicator
 from sample_app.lab.postgres import PostgresServer, free_port
@@ -80,6 +81,8 @@ def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path
     before, path = _found(server), tmp_path / "database.json"
     commands.prepare(server.dsn, None, (), path)
     (server.data / "hsmx_cluster_settings.json").unlink()
+    with server.connect() as connection:
+        connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
@@ -112,3 +115,66 @@ def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, mo
     server.start()
     assert _found(server) == before
     assert commands.unprepare(server.dsn, None, path, force=False) == prepare.Removal((), (), False)
+
+
+def _upgrade_files(server: PostgresServer) -> None:
+    """Do to the data directory's files what pg_upgradecluster does, and restart."""
+    server.stop()
+    for path in server.data.glob("hsmx_cluster*"):
+        path.unlink()
+    with (server.data / "postgresql.conf").open("a") as conf:
+        conf.write(f"ssl_cert_file = '{server.data}/server.crt'\nssl_key_file = '{server.data}/server.key'\n")
+    server.start()
+
+
+def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(server_certificate, "_places", lambda _connection: [server_certificate.FORMER])
+        commands.prepare(server.dsn, None, LINKS, path)
+    assert (server.data / "hsmx_cluster_server.crt").exists()
+
+
+def _served_certificate(server: PostgresServer) -> str:
+    with server.connect() as connection:
+        assert fetch_one(connection, "SHOW ssl") == "on"
+        return str(fetch_one(connection, "SELECT pg_read_file(current_setting('ssl_cert_file'))"))
+
+
+def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: PostgresServer, tmp_path: Path) -> None:
+    """Debian's postgresql.conf turns TLS on, and names the cluster's certificate after the upgrade."""
+    before = _found(server)
+    path = tmp_path / "database.json"
+    _prepare_as_version_0_2(server, path)
+    stored = Credentials.load(path)
+    assert stored is not None
+    with connect(stored.dsn) as connection:
+        prepare.bring_up_to_date(connection)
+    with (server.data / "postgresql.conf").open("a") as conf:
+        conf.write("ssl = on\n")
+    _upgrade_files(server)
+    assert _served_certificate(server) == stored.certificate
+    commands.unprepare(server.dsn, None, path, force=False)
+    server.stop()
+    server.start()
+    assert _found(server)["settings"] == before["settings"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("older", [False, True])
+def test_the_hosts_own_server_crt_stays_untouched(server: PostgresServer, tmp_path: Path, older: bool) -> None:
+    for name in ("server.crt", "server.key"):
+        (server.data / name).write_text("the host's")
+    before = _found(server)
+    path = tmp_path / "database.json"
+    if older:
+        _prepare_as_version_0_2(server, path)
+    certificate = commands.prepare(server.dsn, None, LINKS, path).credentials.certificate
+    for file in server.data.glob("hsmx_cluster*"):  # a major upgrade leaves them behind
+        file.unlink()
+    server.stop()
+    server.start()
+    assert _served_certificate(server) == certificate
+    commands.unprepare(server.dsn, None, path, force=False)
+    assert _found(server)["files"] == before["files"]
+    assert {(server.data / name).read_text() for name in ("server.crt", "server.key")} == {"the host's"}
+    assert not list(server.directory.glob("*hsmx_cluster*"))
