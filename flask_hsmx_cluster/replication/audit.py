@@ -18,6 +18,7 @@ from ..sentence import Sentence
 from . import access, drift, event_triggers, long_values, requirements, table_checks, write_fence
 from .config import PeerDatabase, ReplicatorConfig
 from .connections import Connection, failures, fetch_one
+from .continuity import Continuity
 from .host_login import HostLogin
 from .names import PEER_ROLE
 from .prepare import Change, make_roles
@@ -60,9 +61,13 @@ class ServerAudit:
 
     :param open_own: opens a session with the given name.
     :param open_peer: logs in to the peer's database as a subscription does.
+    :param continuity: takes its census with each audit.
     """
 
-    def __init__(self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection]) -> None:
+    def __init__(
+        self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection], continuity: Continuity
+    ) -> None:
+        self._continuity = continuity
         self._open_own = open_own
         self._open_peer = open_peer
         self._lock = threading.Lock()  # held during an audit, so that none runs while the set-up changes
@@ -93,6 +98,10 @@ class ServerAudit:
         self._declared = declared
         self._host_login = HostLogin(setup.host_url)
         self._setup = setup
+        self._wake.set()
+
+    def wake(self) -> None:
+        """Audit at once."""
         self._wake.set()
 
     def notice_reload(self, reloaded_at: str) -> None:
@@ -134,6 +143,7 @@ class ServerAudit:
                 return
             if self._connection is None or self._connection.closed:
                 self._connection = self._open_own("hsmx_cluster audit")
+            self._continuity.take_census(self._connection, self._setup)
             findings = blocking_first(self._findings(self._connection, self._setup))
             self._result = _Result(tuple(findings), boot_time_s())
 
@@ -154,6 +164,7 @@ class ServerAudit:
         yield from drift.writes_hindered(connection, self._host_login.role)
         yield from self._host_login.findings()
         yield from requirements.durability(connection)
+        yield from requirements.untested_version(connection)
 
     def _restore_triggers(self, connection: Connection, scope: Scope) -> list[str]:
         version = fetch_one(connection, _TRIGGERS_VERSION)

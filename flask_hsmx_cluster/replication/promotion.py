@@ -13,6 +13,7 @@ import psycopg
 from ..sentence import Sentence
 from . import commit_mode, subscriptions, write_fence
 from .commit_probe import COMMIT_PROBE
+from .condition import FINDINGS, UNPROVEN
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .scope import Scope
@@ -56,7 +57,7 @@ WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_clust
 AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
 _FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
 AND datname = current_database()"""
-_OBSTACLES = b"SELECT EXISTS (SELECT FROM hsmx_cluster.node WHERE copying), EXISTS (" + _FOLLOWING + b")"
+_OBSTACLES = b"SELECT bool_or(copying), min(joined_system), EXISTS (" + _FOLLOWING + b") FROM hsmx_cluster.node"
 _WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
 AND datname = current_database() AND pid <> pg_backend_pid() AND application_name <> '{COMMIT_PROBE}'""".encode()
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
@@ -100,7 +101,7 @@ def promote(
         only transactions since the initial copy.
     """
     with failures(Sentence("The database cannot be made writable")):
-        [(copying, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
+        [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
         if copying:
             raise DatabaseFailure(
                 Sentence(
@@ -111,6 +112,9 @@ def promote(
                     "Its previous data was archived."
                 ),
             )
+        if joined in UNPROVEN:
+            finding = FINDINGS[joined]
+            raise DatabaseFailure(finding.text, finding.remedy)
         if following:
             end_following(connection)
         reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}

@@ -11,11 +11,10 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import audit, drift
+from flask_hsmx_cluster.replication import audit, drift, requirements
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
-from flask_hsmx_cluster.replication.requirements import SERVER_KEY
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import Replicator
 
@@ -219,7 +218,7 @@ def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> No
     settings.chmod(0o400)
     unwritable = gateway.audit()
     settings.chmod(0o600)
-    key = gateway.ready.server.data / SERVER_KEY
+    key = gateway.ready.server.data / "server.key"
     moved = key.rename(key.with_suffix(".moved"))
     missing = gateway.audit()
     moved.rename(key)
@@ -250,8 +249,19 @@ def test_commit_timestamps_of_an_older_version_are_taken_back_once(gateway: Gate
         path.write_text(json.dumps(json.loads(path.read_text()) | {COMMIT_TIMESTAMPS: None}))
         if version == "0.1.0":
             path.unlink()
+            connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
         for remaining in (0, 1):  # the second time, the host has set it
             connection.execute("ALTER SYSTEM SET track_commit_timestamp = on")
             bring_up_to_date(connection)
             assert fetch_one(connection, configured, COMMIT_TIMESTAMPS) == remaining
         connection.execute("ALTER SYSTEM RESET track_commit_timestamp")
+
+
+def test_a_server_newer_than_those_tested_gets_a_warning(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch, connect(gateway.ready.server.dsn) as connection:
+        major = connection.info.server_version // 10000
+        patch.setattr(requirements, "MAX_TESTED_VERSION", major - 1)
+        assert f"PostgreSQL {major} is newer" in gateway.audit()["database_untested"]
+        assert gateway.replicator.audit.observation()["problem"] == ""
+        findings = requirements.check(connection)
+    assert [(finding.key, finding.blocking) for finding in findings] == [("database_untested", False)]

@@ -1,0 +1,78 @@
+"""Identifies the database in which the cluster's schema was set up.
+
+A dump or a major upgrade carries the record to a database that it does not describe. That reveals the move.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+from .connections import Connection, fetch_one
+
+#: Changes if the server, the database or the schema is created anew. A restart or a copy of the disk keeps it.
+_FINGERPRINT: Final = """(SELECT concat_ws('/', system_identifier, oid, to_regclass('hsmx_cluster.node')::oid)
+    FROM pg_control_system(), pg_database WHERE datname = current_database())"""
+# This is not a versioned schema step, so that a downgrade stays possible.
+_INSTALL: Final = f"""
+CREATE TABLE IF NOT EXISTS hsmx_cluster.identity (
+    single boolean PRIMARY KEY DEFAULT true CHECK (single),
+    fingerprint text NOT NULL,
+    -- Reported to the other gateway in place of the server's system identifier; null until the database has moved.
+    system text);
+INSERT INTO hsmx_cluster.identity (fingerprint) VALUES ({_FINGERPRINT}) ON CONFLICT DO NOTHING;
+
+-- pg_upgradecluster creates the write fence first and loads the rows afterwards. The fence lets a superuser do that,
+-- until the agent has recorded the new database.
+CREATE OR REPLACE FUNCTION hsmx_cluster.being_restored() RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user) THEN
+        RETURN false;
+    END IF;
+    RETURN NOT EXISTS (SELECT FROM hsmx_cluster.identity WHERE fingerprint = {_FINGERPRINT});
+END
+$$;
+
+-- A dump keeps a regclass pointing at its table, unlike an oid.
+DO $$ BEGIN
+    IF (SELECT atttypid = 'oid'::regtype FROM pg_attribute
+        WHERE attrelid = 'hsmx_cluster.identified'::regclass AND attname = 'relation')
+    THEN
+        ALTER TABLE hsmx_cluster.identified ALTER relation TYPE regclass;
+    END IF;
+END $$
+"""
+
+
+def install(connection: Connection) -> None:
+    """Create the record unless there is one."""
+    connection.execute(_INSTALL.encode())
+
+
+def fingerprint(connection: Connection) -> str:
+    """Return the fingerprint of the connected database."""
+    return str(fetch_one(connection, f"SELECT {_FINGERPRINT}"))
+
+
+def recorded_fingerprint(connection: Connection) -> str:
+    """Return the fingerprint in the record; "" without one."""
+    return _recorded(connection, "fingerprint")
+
+
+def system(connection: Connection) -> str:
+    """Return the digits by which the peer knows this database. Its WAL positions are valid only with the same ones."""
+    own = "SELECT system_identifier::text FROM pg_control_system()"
+    return _recorded(connection, "system") or str(fetch_one(connection, own))
+
+
+def renew(connection: Connection) -> None:
+    """Record a database that has moved. It gets new digits, because servers from one image share their identifier."""
+    update = f"UPDATE hsmx_cluster.identity SET fingerprint = {_FINGERPRINT}, system = %s"
+    connection.execute(update.encode(), (str(secrets.randbits(63)),))
+
+
+def _recorded(connection: Connection, column: str) -> str:
+    if not fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identity')"):
+        return ""
+    return str(fetch_one(connection, f"SELECT {column} FROM hsmx_cluster.identity") or "")

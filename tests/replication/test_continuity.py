@@ -1,0 +1,200 @@
+"""A database that was upgraded, restored or created anew does not pass for the one that the gateway had."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+from psycopg.conninfo import make_conninfo
+
+from flask_hsmx_cluster.replication import continuity, subscriptions
+from flask_hsmx_cluster.replication.condition import CENSUS_FILE, Condition
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.worker import Replicator
+from sample_app.lab.postgres import PostgresServer, binaries
+
+from .conftest import Pair
+from .side import NODE_IDS, boot_time_s
+
+SCOPE = Scope(
+    (
+        TableScope("public", "voucher", "shared"),
+        TableScope("public", "port", "shared", "id > 0", key=("id",)),
+        TableScope("app", "keyless", "shared"),
+    )
+)
+TABLES = """SET ROLE hsmx; CREATE SCHEMA app;
+CREATE TABLE voucher (id serial PRIMARY KEY); CREATE TABLE port (id integer PRIMARY KEY);
+CREATE TABLE app.keyless (id integer)"""
+ROWS = "INSERT INTO voucher VALUES (1), (2); INSERT INTO port VALUES (-1), (1); INSERT INTO app.keyless VALUES (7)"
+COUNTS = "SELECT (SELECT count(*) FROM voucher), (SELECT count(*) FROM port), (SELECT count(*) FROM app.keyless)"
+PEER = PeerDatabase(NODE_IDS[1], ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+
+
+class Gateway:
+    """An active gateway's database with rows, and its replicator."""
+
+    def __init__(self, server: PostgresServer, state_dir: Path) -> None:
+        self.server = server
+        self.setup = ReplicatorConfig(server.dsn, NODE_IDS[0], PEER, SCOPE, state_dir=str(state_dir))
+        self.replicator = Replicator()
+        self.execute(f"{TABLES}; {ROWS}")
+        self.replicator.configure(self.setup, keep_lease=False)
+        self.renew()
+        self.take_census()
+
+    def execute(self, statements: str, **parameters: Any) -> list[tuple[Any, ...]]:
+        with self.server.connect(**parameters) as connection:
+            cursor = connection.execute(statements.encode())
+            return cursor.fetchall() if cursor.description else []
+
+    def renew(self) -> None:
+        self.replicator.renew(1, boot_time_s() + 60)
+
+    def take_census(self) -> None:
+        self.replicator.continuity.take_census(self.replicator.connection(), self.replicator.setup)
+
+    def stop(self) -> None:
+        self.replicator.audit.suspend()
+        if connection := getattr(self.replicator._connections, "connection", None):
+            connection.close()
+
+    def restart(self) -> Condition:
+        """Start a new replicator, and return what it makes of the database."""
+        self.stop()
+        self.replicator = Replicator()
+        self.replicator.configure(self.setup, keep_lease=True)
+        return Condition(self.replicator.look()["condition"])
+
+    def recreate(self) -> None:
+        self.execute("DROP DATABASE hsmx WITH (FORCE)", dbname="postgres")
+        self.execute("CREATE DATABASE hsmx OWNER hsmx", dbname="postgres")
+
+    def dump_and_restore(self, *data_options: str) -> None:
+        """Do it as pg_upgradecluster does: first all objects, triggers included, then the rows."""
+        definitions = self._run("pg_dump", "--schema-only")
+        rows = self._run("pg_dump", "--format=custom", *data_options)
+        self.recreate()
+        self._run("psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", given=definitions)
+        self._run("pg_restore", "--data-only", "--disable-triggers", given=rows)
+
+    def _run(self, program: str, *options: str, given: bytes = b"") -> bytes:
+        dsn = make_conninfo(self.server.dsn, application_name="test")  # its session may outlive it for a moment
+        command = [f"{binaries()}/{program}", f"--dbname={dsn}", *options]
+        return subprocess.run(command, input=given, stdout=subprocess.PIPE, check=True).stdout
+
+
+@pytest.fixture
+def gateway(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
+    monkeypatch.setattr(Replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    gateway = Gateway(pair.a, tmp_path)
+    yield gateway
+    gateway.stop()
+
+
+def test_a_restored_database_has_its_rows_and_serves_only_if_the_peer_does_not(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    system = gateway.replicator.facts(gateway.server.dsn, "")["system"]
+    gateway.dump_and_restore()
+    assert gateway.execute(COUNTS) == [(2, 2, 1)]
+    assert gateway.execute("SELECT relation::text FROM hsmx_cluster.identified") == [("app.keyless",)]
+    for _ in range(2):  # the first attempt finds its session closed
+        with pytest.raises((DatabaseFailure, psycopg.OperationalError)):
+            gateway.renew()
+    assert gateway.replicator.continuity.replaced
+
+    assert gateway.restart() is Condition.RESTORED_AHEAD
+    assert gateway.replicator.facts(gateway.server.dsn, "")["system"] != system
+    with pytest.raises(DatabaseFailure, match="upgraded or restored"):
+        gateway.renew()
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+        gateway.execute("DELETE FROM voucher")
+
+    monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 0.0)
+    gateway.renew()
+    gateway.execute("INSERT INTO voucher DEFAULT VALUES", user="hsmx")
+    assert gateway.restart() is Condition.SOUND
+    assert gateway.execute("SELECT FROM pg_replication_slots") == [], "a slot would hide the gap from the peer"
+
+
+def _recreated_and_migrated(gateway: Gateway) -> None:
+    gateway.recreate()
+    gateway.execute(f"{TABLES}; {ROWS}")  # even if the migrations seed every table
+
+
+LOSSES = {
+    "one table restored empty": lambda gateway: gateway.dump_and_restore("--exclude-table-data=voucher"),
+    "created anew": _recreated_and_migrated,
+    "all restored empty": lambda gateway: gateway.dump_and_restore("--schema-only"),
+}
+
+
+@pytest.mark.parametrize("loss", [*list(LOSSES)[:2], pytest.param("all restored empty", marks=pytest.mark.thorough)])
+def test_a_database_that_has_lost_rows_is_never_promoted(
+    gateway: Gateway, loss: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 0.0)
+    LOSSES[loss](gateway)
+    assert gateway.restart() is Condition.LOST
+    gateway.take_census()
+    assert gateway.restart() is Condition.LOST
+    with pytest.raises(DatabaseFailure, match="has lost shared rows"):
+        gateway.renew()
+    findings = gateway.replicator.look()["checks"]["findings"]
+    assert [(finding["key"], finding["blocking"]) for finding in findings] == [("database_lost", True)]
+
+
+def test_a_database_that_is_still_being_filled_is_left_alone(gateway: Gateway) -> None:
+    gateway.recreate()
+    with pytest.raises(DatabaseFailure, match="none of the shared tables"):
+        gateway.restart()
+    with gateway.server.connect(application_name="pg_restore", autocommit=False) as restoring:
+        gateway.execute(TABLES)
+        restoring.execute("SELECT")
+        with pytest.raises(DatabaseFailure, match="may still be restoring"):
+            gateway.restart()
+    assert gateway.replicator.continuity.condition is Condition.UNAVAILABLE
+    assert gateway.execute("SELECT to_regnamespace('hsmx_cluster')") == [(None,)]
+
+
+@pytest.mark.thorough
+def test_a_table_that_the_host_has_emptied_is_no_loss(gateway: Gateway) -> None:
+    gateway.execute("DELETE FROM voucher")
+    assert gateway.restart() is Condition.SOUND
+    gateway.take_census()
+    gateway.dump_and_restore()
+    assert gateway.restart() is Condition.RESTORED_AHEAD
+
+
+@pytest.mark.thorough
+def test_a_move_is_noticed_without_a_readable_census(gateway: Gateway) -> None:
+    gateway.dump_and_restore()
+    Path(gateway.setup.state_dir, CENSUS_FILE).write_text('{"node_id": 7')
+    assert gateway.restart() is Condition.RESTORED_AHEAD
+
+
+@pytest.mark.thorough
+def test_a_gateway_without_a_peer_continues_at_once(gateway: Gateway) -> None:
+    gateway.dump_and_restore()
+    gateway.setup = replace(gateway.setup, peer=None)
+    assert gateway.restart() is Condition.SOUND
+    gateway.renew()
+    with connect(gateway.server.dsn) as connection:
+        assert subscriptions.streams(connection) == []
+    gateway.execute("DELETE FROM voucher", user="hsmx")
+
+
+@pytest.mark.thorough
+def test_only_a_superuser_passes_the_fence_of_a_restored_database(gateway: Gateway) -> None:
+    gateway.replicator.demote()
+    gateway.dump_and_restore()
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+        gateway.execute("DELETE FROM voucher", user="hsmx")

@@ -1,0 +1,61 @@
+"""The condition of a replaced database decides the gateway's health."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
+
+from .test_manager import LOOK, Replicator
+from .test_manager_set_up import manager_of
+
+
+@pytest.mark.parametrize(
+    ("condition", "peer_lost_rows", "healthy"),
+    [
+        (Condition.SOUND, False, True),
+        (Condition.RESTORED, False, False),
+        (Condition.RESTORED_AHEAD, False, False),
+        (Condition.RESTORED, True, True),
+        (Condition.LOST, True, False),
+    ],
+)
+def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition, peer_lost_rows: bool, healthy: bool
+) -> None:
+    manager = manager_of(tmp_path, Replicator())
+    monkeypatch.setitem(LOOK, "condition", condition.value)
+    if peer_lost_rows:
+        alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
+        manager._on_alarms("b" * 32, {"alarms": [alarm]})
+    manager.tend()
+    assert manager.is_healthy() is healthy
+
+
+@pytest.mark.parametrize("condition", [Condition.SOUND, Condition.UNAVAILABLE])
+def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition
+) -> None:
+    replicator = Replicator()
+    manager = manager_of(tmp_path, replicator)
+
+    def ask(verb: str, *_: object) -> dict[str, str]:
+        if verb != "condition":
+            raise RequestRefused("A table is locked, or the login is refused.")
+        return {"condition": condition.value}
+
+    monkeypatch.setattr(replicator, "ask", ask)
+    with pytest.raises(RequestRefused):
+        manager.tend()
+    assert manager.is_healthy() is (condition is Condition.SOUND)
+
+
+def test_the_census_ends_with_the_membership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    manager = manager_of(tmp_path, Replicator())
+    (tmp_path / CENSUS_FILE).write_text("{}")
+    monkeypatch.setattr(manager._cluster, "heads", lambda: None)
+    manager.set_up()
+    assert not (tmp_path / CENSUS_FILE).exists()
