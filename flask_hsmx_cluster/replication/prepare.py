@@ -18,7 +18,7 @@ from psycopg.conninfo import make_conninfo
 from ..errors import ChecksFailed
 from ..sentence import Sentence
 from ..values import Address
-from . import server_certificate
+from . import commit_defaults, server_certificate
 from .access import (
     PEER_CERTIFICATE,
     checked_addresses,
@@ -116,6 +116,7 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     changes: list[Change] = []
     certificate = _certificate(connection, changes)
     reverted = _revert_commit_timestamps(connection, changes)
+    _set_commit_defaults(connection, changes)
     restart = _settings(connection, addresses, changes) or reverted
     make_roles(connection, changes)
     _save_originals(connection, _load_originals(connection))  # now the role can take its copy
@@ -138,6 +139,7 @@ def bring_up_to_date(connection: Connection) -> None:
         if originals := _load_originals(connection):
             _save_originals(connection, originals)
         move_certificate(connection)
+        _set_commit_defaults(connection, [])
         _revert_commit_timestamps(connection, [])
         if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
             change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
@@ -251,6 +253,22 @@ def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> 
     _save_originals(connection, originals)  # from now on the setting is the host's
     changes.append(Change(COMMIT_TIMESTAMPS, "on", original or "as in postgresql.conf", restart=True))
     return True
+
+
+def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
+    waits = commit_defaults.server_waits(connection)
+    if waits or _has_commit_defaults(connection):  # a database that was created anew has lost its value
+        with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)):
+            commit_defaults.set_overrides(connection)
+    if waits:
+        change_settings(connection, {commit_defaults.SETTING: commit_defaults.LOCAL})
+        reload_configuration(connection)
+        changes.append(Change(commit_defaults.SETTING, "on", "on in this database, local elsewhere and for postgres"))
+
+
+def _has_commit_defaults(connection: Connection) -> bool:
+    name = commit_defaults.SETTING
+    return name in _load_originals(connection) and _auto_conf(connection).get(name) == commit_defaults.LOCAL
 
 
 def _auto_conf(connection: Connection) -> dict[str, str]:
@@ -431,6 +449,8 @@ def unprepare(connection: Connection) -> Removal:
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_access(connection):
         removed.append("pg_hba.conf")
+    if commit_defaults.SETTING in originals:
+        commit_defaults.reset_overrides(connection)
     removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
     _reload_and_wait(connection)
     # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.

@@ -32,7 +32,7 @@ CREATE TABLE voucher (id integer PRIMARY KEY, own integer, other integer); CREAT
 ALTER TABLE voucher OWNER TO firmware; GRANT SELECT ON voucher TO reports"""
 STATE = """SELECT
     (SELECT array_agg(lower(name) || setting ORDER BY name) FROM pg_file_settings
-     WHERE sourcefile ~ 'auto.conf$' AND name !~ '^(log_|listen_addresses|synchronous_standby)'),
+     WHERE sourcefile ~ 'auto.conf$' AND name !~ '^(log_|listen_addresses|synchronous_)'),
     (SELECT array_agg(tgname || tgenabled::text ORDER BY tgname) FROM pg_trigger WHERE NOT tgisinternal),
     (SELECT array_agg(evtname || evtenabled::text ORDER BY evtname) FROM pg_event_trigger)"""
 

@@ -43,6 +43,20 @@ def test_a_stock_server_becomes_ready(ready: Ready) -> None:
         assert check(connection, listen=checked_addresses(LINKS)) == []
 
 
+def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Ready) -> None:
+    """A major upgrade runs as the administrator, on a server that no standby can reach."""
+
+    def default(dsn: str, database: str) -> object:
+        with psycopg.connect(dsn, dbname=database) as connection:
+            return connection.execute(
+                "SELECT setting, source FROM pg_settings WHERE name = 'synchronous_commit'"
+            ).fetchone()
+
+    assert default(ready.credentials.dsn, "hsmx") == ("on", "database")
+    assert default(ready.server.dsn, "hsmx") == ("local", "user")
+    assert "synchronous_commit = 'local'" in (ready.server.data / "postgresql.auto.conf").read_text()
+
+
 def test_a_second_run_changes_nothing(ready: Ready) -> None:
     assert ready.again.changes == () and ready.again.restart
     with ready.server.connect() as connection:

@@ -55,6 +55,7 @@ def _found(server: PostgresServer) -> dict[str, Any]:
             "roles": "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_'",
             "settings": "SELECT name, setting FROM pg_file_settings WHERE sourcefile ~ 'auto.conf$'",
             "in force": "SELECT name, setting FROM pg_settings WHERE context <> 'internal'",
+            "defaults": "SELECT setconfig::text FROM pg_db_role_setting",
             "schemas": "SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_'",
             "triggers": "SELECT tgname FROM pg_trigger",
             "rights": "SELECT coalesce(relacl, acldefault('r', relowner))::text FROM pg_class "
@@ -79,7 +80,9 @@ def _then_off(step: Callable[..., object]) -> Callable[..., None]:
 def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path: Path) -> None:
     """It noted no former values."""
     before, path = _found(server), tmp_path / "database.json"
-    commands.prepare(server.dsn, None, (), path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
+        commands.prepare(server.dsn, None, (), path)
     (server.data / "hsmx_cluster_settings.json").unlink()
     with server.connect() as connection:
         connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
@@ -130,6 +133,7 @@ def _upgrade_files(server: PostgresServer) -> None:
 def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(server_certificate, "_places", lambda _connection: [server_certificate.FORMER])
+        patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, LINKS, path)
     assert (server.data / "hsmx_cluster_server.crt").exists()
 
