@@ -7,7 +7,7 @@ python -m tests.machines off a                  cut its power (`up a` boots it a
 python -m tests.machines unplug a sync          pull a cable: lan, sync or backup; `plug` puts it back
 python -m tests.machines copy a b               a new machine b with a copy of a's disk; both are off meanwhile
 python -m tests.machines install                follow docs/installation.md: a and b become a pair of gateways
-python -m tests.machines upgrade                this checkout's package onto both, as the same page says
+python -m tests.machines upgrade                this checkout's package onto both, as docs/upgrading.md says
 python -m tests.machines down                   remove all machines of the site
 """
 

@@ -1,30 +1,18 @@
 """Two complete machines that the installation page has made a pair, and what the tests report at the end."""
 
-import os
 from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.machines.machine import clear
-from tests.machines.pair import Pair
-from tests.machines.site import Site
+from tests.machines.pair import Pair, installed_pair
 
 LINES = pytest.StashKey[list[str]]()
 
 
 @pytest.fixture(scope="session", params=["12", pytest.param("13", marks=pytest.mark.thorough)], ids="debian{}".format)
 def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
-    if kept := os.environ.get("HSMX_MACHINES_SITE"):  # a pair that `python -m tests.machines install` has made
-        yield Pair(Site(kept), request.param)
-        return
-    site = Site(f"debian{request.param}")
-    clear(site)  # what a run that was killed has left
-    try:
-        pair = Pair(site, request.param)
-        pair.install()
+    with installed_pair(f"debian{request.param}", request.param) as pair:
         yield pair
-    finally:
-        clear(site)
 
 
 @pytest.fixture

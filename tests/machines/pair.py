@@ -1,5 +1,6 @@
 """Two machines that become a pair of gateways, by the installation page alone."""
 
+import os
 import re
 import shlex
 import shutil
@@ -7,7 +8,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Timer
 from typing import Any
@@ -16,7 +19,7 @@ from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.version import __version__
 from tests.machines.debian import bare_system
-from tests.machines.machine import Machine
+from tests.machines.machine import Machine, clear
 from tests.machines.page import Block, Page, with_values
 from tests.machines.site import REPOSITORY, Site
 from tests.waiting import within
@@ -104,6 +107,7 @@ class Pair:
         system = bare_system(debian)
         self.gateways = {name: Gateway(site, name, system) for name in SYNC}
         self.page = Page(REPOSITORY / "docs/installation.md")
+        self.upgrading = Page(REPOSITORY / "docs/upgrading.md")
         self.steps: list[tuple[str, str, float]] = []  # title, gateway, seconds
 
     @property
@@ -170,11 +174,11 @@ class Pair:
     def upgrade(self) -> None:
         """Replace the extension by this checkout's."""
         version = f"{__version__}.post{time.time():.0f}"  # pip takes the same version for installed
-        self.in_turn("Upgrading", WHEEL=self.put_wheel(version))
+        self.in_turn("Upgrading the extension or the firmware", WHEEL=self.put_wheel(version))
 
     def in_turn(self, heading: str, **values: str) -> None:
-        """Type a section of the installation page on the passive gateway, then on the active gateway."""
-        first, *others = self.page.blocks(heading)
+        """Type a section of the manual on the passive gateway, then on the active gateway."""
+        first, *others = (self.page if heading == "Uninstalling" else self.upgrading).blocks(heading)
         text = with_values(first, values) + "".join(block.text for block in others)
         for gateway in (self.passive, self.active):
             gateway.run(f"set -e\n{text}", timeout=600)
@@ -192,6 +196,22 @@ class Pair:
             print(f"{self.steps[-1][2]:6.1f} s  {block.title} {block.gateway}", file=sys.stderr, flush=True)
             if found := re.search(r"Pairing code: (\S+)", "".join(printed)):
                 code = found[1]
+
+
+@contextmanager
+def installed_pair(site_name: str, debian: str) -> Iterator[Pair]:
+    """Install a pair at a new site, and remove it afterwards."""
+    if kept := os.environ.get("HSMX_MACHINES_SITE"):  # a pair that `python -m tests.machines install` has made
+        yield Pair(Site(kept), debian)
+        return
+    site = Site(site_name)
+    clear(site)  # what a run that was killed has left
+    try:
+        pair = Pair(site, debian)
+        pair.install()
+        yield pair
+    finally:
+        clear(site)
 
 
 def build_wheel(directory: Path, version: str, source: Path) -> Path:
