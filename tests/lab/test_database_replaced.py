@@ -1,0 +1,96 @@
+"""A pair whose databases are upgraded or created anew."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from sample_app.lab import Gateway, Lab
+
+from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers, wait_until
+from .major_upgrade import needs_newer_postgres, upgrade_postgres
+
+pytestmark = [needs_postgres, pytest.mark.thorough]
+RECOVERY_TIMEOUT_S = 120
+
+
+@pytest.fixture
+def lab() -> Iterator[Lab]:
+    with hotel() as lab:
+        with connect(in_order(lab)) as connection:
+            sell(connection)
+        yield lab
+
+
+def wait_until_whole(lab: Lab) -> Gateway:
+    """Wait until the pair is ready and has no alarm; return its active gateway."""
+
+    def is_whole() -> bool:
+        return all(gateway.call("status")["readiness"]["ready"] and not alarms(gateway) for gateway in lab.gateways)
+
+    wait_until(is_whole, lambda: str([alarms(gateway) for gateway in lab.gateways]), RECOVERY_TIMEOUT_S)
+    return in_order(lab)
+
+
+def recreate_database(gateway: Gateway) -> None:
+    """Give a gateway an empty database with the firmware's tables, as an administrator would."""
+    server = gateway.postgres_in_place()
+    with server.connect() as connection:
+        for (name,) in connection.execute("SELECT subname FROM pg_subscription").fetchall():
+            connection.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
+            connection.execute(f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)")
+            connection.execute(f"DROP SUBSCRIPTION {name}")
+    with server.connect(dbname="postgres") as connection:
+        connection.execute("ALTER DATABASE hsmx ALLOW_CONNECTIONS false")
+        connection.execute("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = 'hsmx'")
+        connection.execute("DROP DATABASE hsmx WITH (FORCE)")
+        connection.execute("CREATE DATABASE hsmx OWNER hsmx")
+    gateway.stop_web()
+    gateway.start_web()
+    wait_until(gateway._web_listens)
+    gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+
+
+def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab: Lab) -> None:
+    first = in_order(lab)
+    sold = vouchers(first)
+    recreate_database(first)
+    wait_until(lambda: first.role() == "passive", timeout_s=RECOVERY_TIMEOUT_S)
+    second = wait_until_whole(lab)
+    assert vouchers(first) == vouchers(second) == sold
+    second.cli("failover")
+    same(wait_until_whole(lab), second)
+
+
+@needs_newer_postgres
+def test_no_sale_is_lost_while_one_server_after_the_other_is_upgraded(lab: Lab) -> None:
+    active = in_order(lab)
+    with Writers(lab, count=1) as writers:
+        for gateway, method in ((lab.other(active), "upgrade"), (active, "dump")):
+            gateway.cli("maintenance", "on")
+            upgrade_postgres(gateway, method)
+            gateway.cli("maintenance", "off")
+            wait_until_whole(lab)
+    active = in_order(lab)
+    assert set(writers.acknowledged) <= vouchers(active)
+    same(active, lab.other(active))
+
+
+@needs_newer_postgres
+def test_both_servers_upgraded_in_one_window_keep_the_newest_rows(lab: Lab) -> None:
+    active = in_order(lab)
+    passive = lab.other(active)
+    lab.faults.stop_agent(passive)
+    upgrade_postgres(passive, "dump")
+    with connect(active) as connection:
+        sell(connection)
+    sold = vouchers(active)
+    lab.faults.stop_agent(active)
+    upgrade_postgres(active, "dump")
+    for gateway in lab.gateways:
+        gateway.start_agent()
+    for gateway in lab.gateways:
+        gateway.wait_until_ready()
+    wait_until_whole(lab)
+    assert vouchers(active) == vouchers(passive) == sold
