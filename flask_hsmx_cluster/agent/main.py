@@ -43,7 +43,7 @@ from . import readiness, state_disk
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
-from .health_checks import database_is_silent, disk_is_low
+from .health_checks import disk_is_low
 from .manager import DORMANT_S
 from .recovery_mode import RecoveryAPI
 from .scheduler import Jobs, Periodic
@@ -210,7 +210,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     check_disk = partial(report, loop, CauseKind.DISK, lambda: disk_is_low(service.directories()))
     jobs.every("check the disk", DISK_INTERVAL_S, check_disk, apart=True)
     if url := config.database_url:
-        check_database = partial(report, loop, CauseKind.DATABASE, lambda: database_is_silent(url))
+        check_database = partial(report, loop, CauseKind.DATABASE, lambda: service.check_database(url))
         # SQLite has no server that could fail.
         period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
         jobs.every("check the database", period_s, check_database, apart=True)

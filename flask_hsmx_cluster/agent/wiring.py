@@ -49,6 +49,7 @@ from .active_gateway import ActiveGateway
 from .cluster import Cluster
 from .config import AgentConfig
 from .event_log import AlarmLog
+from .health_checks import database_is_silent
 from .manager import DORMANT_S, Manager
 from .readiness import ReadinessManager
 from .scheduler import Periodic
@@ -263,6 +264,13 @@ class Agent(ABC):
     def stop(self) -> None:
         """Abort the notifications that are being sent."""
         self._notifier.stop()
+
+    def check_database(self, url: str) -> tuple[bool, str]:
+        """Return whether the database is unavailable, and its state in words."""
+        silent, state = database_is_silent(url)
+        if not silent and self._data and not self._data.is_healthy():
+            return True, Sentence("it answers, but its shared data cannot be used")
+        return silent, state
 
     def directories(self) -> list[str]:
         """Return the directories on whose disks this gateway depends."""

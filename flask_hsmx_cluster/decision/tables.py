@@ -189,7 +189,7 @@ def _cause_in_words(kind: CauseKind, name: str) -> str:
         CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
         CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s despite other traffic", port=name),
         CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
-        CauseKind.DATABASE: Sentence("no answer from the database"),
+        CauseKind.DATABASE: Sentence("database unavailable"),
         CauseKind.DISK: Sentence("disk nearly full"),
         CauseKind.SERVICE: Sentence("failed check %(name)s", name=name),
         CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),

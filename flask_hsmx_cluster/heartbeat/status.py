@@ -167,7 +167,7 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
         yield Alarm(
             "database",
             "critical",
-            Sentence("The database does not answer."),
+            Sentence("The database does not answer, or its shared data cannot be used."),
             Sentence("Check PostgreSQL on this gateway."),
         )
     yield from _data_alarms(runtime, now)

@@ -51,6 +51,7 @@ class ReplicatorConfig:
     :param listen: this gateway's own addresses on the links, at which the peer looks for its server.
     :param host_url: the URL with which the host opens its database; "" if it is not known.
     :param commit_events: the agent understands the event ``commit``. One of version 0.1 or 0.2 does not.
+    :param state_dir: the agent's state directory; "" if it is not known.
     """
 
     dsn: str = field(repr=False)
@@ -62,6 +63,7 @@ class ReplicatorConfig:
     listen: tuple[str, ...] = ()
     host_url: str = field(default="", repr=False)
     commit_events: bool = False
+    state_dir: str = ""
 
     @property
     def peer_id(self) -> str:
@@ -80,6 +82,7 @@ def config_from(arguments: Json) -> ReplicatorConfig:
         listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send it
         host_url=arguments.get("host_url", ""),
         commit_events=arguments.get("commit_events", False),
+        state_dir=arguments.get("state_dir", ""),
     )
 
 

@@ -7,7 +7,7 @@ import hmac
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from ..sentence import Sentence, joined
 from ..settings.model import Settings
 from . import peer_replies, preflight
 from .alarms import DataChecks
+from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
 from .pair_scope import PairScope
 from .preflight import DatabaseFacts
@@ -134,6 +135,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._checks = DataChecks(cluster, worker, lambda: self._scope, self._pair_scope.alarms)
         self.registry = self._checks.registry
         self._facts_at = float("-inf")
+        self._condition = Condition.SOUND
         self._when_shared: Callable[[], None] = lambda: None
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
@@ -211,6 +213,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
             verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
             if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
+                if verb == "forget":
+                    Path(self._cluster.config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
                 self._worker.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
                 self._in_force = self._peer_facts = None
                 self._parted = verb
@@ -286,6 +290,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "listen": listen,
             "host_url": self._cluster.config.database_url or "",
             "commit_events": True,
+            "state_dir": str(self._cluster.config.state_dir),
         }
 
     def _peer(self) -> dict[str, Any] | None:
@@ -334,6 +339,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def tend(self) -> str:
         """Run the replicator's periodic work for the role, and fetch its report."""
         if self._in_force is None:
+            self._ask_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
         peer = self._cluster.heartbeat.snapshot()["peer"]
@@ -345,13 +351,29 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._worker.ask("tend_passive")
             self._shown = self._worker.ask("look")
             self._checks.seen(self._shown, role, peer["role"] if peer else "")
+            self._condition = Condition(self._shown.get("condition", Condition.SOUND))
             self._unseen = None
         except ClusterError as error:  # the last report is outdated
             self._unseen = error
+            self._ask_condition()
             raise
         finally:
             self.update_alarms()
         return Sentence("synchronous") if self._shown["synchronous_standby"] else Sentence("OK")
+
+    def _ask_condition(self) -> None:
+        """Fetch the database's condition while there is no report. Without an answer the last one stands."""
+        if self._cluster.heads() is None:
+            self._condition = Condition.SOUND
+        elif self._problem or self._unseen:
+            with suppress(ClusterError):
+                reply = self._worker.ask("condition", TEND_INTERVAL_S)
+                self._condition = Condition(reply.get("condition", self._condition))
+
+    def is_healthy(self) -> bool:
+        """Return whether the database could serve, as far as the replicator knows. Never waits."""
+        peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self.registry.raised())
+        return self._condition.is_healthy(peer_lost_rows)
 
     def follow(self) -> str:
         """On the passive gateway: start replication unless it is running."""
@@ -624,4 +646,5 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
+        self._facts_at = float("-inf")  # the peer may follow with another database
         return {**self._worker.ask("fork"), "role": role}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psycopg import sql
 
 from ..sentence import Sentence
-from . import event_triggers, long_values, publication_checks, replica_identity, search_path, seeding
+from . import event_triggers, identity, long_values, publication_checks, replica_identity, search_path, seeding
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .migration import triggers as migration_triggers
 from .names import PUBLICATIONS, SCHEMA
@@ -214,6 +214,9 @@ $$;
 CREATE OR REPLACE FUNCTION hsmx_cluster.refuse(what text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 BEGIN
+    IF hsmx_cluster.being_restored() THEN
+        RETURN;
+    END IF;
     RAISE EXCEPTION 'This gateway is not the active one: % is shared data and cannot be changed here', what
         USING ERRCODE = 'read_only_sql_transaction',
             HINT = 'Write through the virtual IP of the cluster. Run migrations with `hsmx-cluster migrate`.';
@@ -351,7 +354,7 @@ BEGIN
     END IF;
     -- Commits of shared data wait for both gateways, whatever the server, database, role or session has set.
     IF pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.<>) ALL (ARRAY['on', 'remote_apply']) THEN
-        IF pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''
+        IF pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) '' AND {_SAME_SERVER}
             AND NOT pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'hsmx_cluster')
         THEN
             PERFORM pg_catalog.set_config('synchronous_commit', 'on', true);
@@ -446,6 +449,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(long_values.FUNCTION)
         connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
+        identity.install(connection)
         replica_identity.identify_cluster_tables(connection)
         let_owners_read(connection)
         if not present:

@@ -7,6 +7,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from . import (
     checks,
     commit_mode,
     follow,
+    identity,
     promotion,
     schema,
     stored_tables,
@@ -31,12 +33,14 @@ from .audit import ServerAudit
 from .checks import Checking
 from .commit_control import CommitControl
 from .commit_mode import FlushControl, FollowerMonitor
+from .condition import FINDINGS
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
+from .continuity import Continuity
 from .follow import Following, Other
 from .migration.database import Migrator
 from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
-from .prepare import bring_up_to_date, renew_secrets
+from .prepare import bring_up_to_date, move_certificate, renew_secrets
 from .quarantine import archived_copies
 from .quarantine import store as quarantine_store
 from .quarantine.view import QuarantineView
@@ -79,8 +83,9 @@ class Replicator:
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
         self._stalls, self._stalled = ApplyStalls(), False
         self._read_only: list[Finding] = []  #: why the last promotion failed
+        self.continuity = Continuity()
         self.commits = CommitControl(self._open)
-        self.audit = ServerAudit(self._open, self._open_peer_as_follower)
+        self.audit = ServerAudit(self._open, self._open_peer_as_follower, self.continuity)
         self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
         self.outgoing = StreamMonitor()
         self.verifying = Verifying()
@@ -98,7 +103,7 @@ class Replicator:
             lambda: self._open(FOLLOWING),
             lambda: self.setup.scope,
             self._require_same,
-            lambda: self._flush_control.ensure_running(restart=True),
+            self._on_following,
         )
         self.checking = Checking(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
@@ -114,6 +119,7 @@ class Replicator:
         :param keep_lease: this gateway may be active: a lease that is still valid is kept. Else nobody may write.
         """
         self.audit.suspend()
+        self.continuity.inspect(setup)
         self._setup = setup
         self._generation += 1
         self._forget_promoter()
@@ -136,6 +142,7 @@ class Replicator:
         write_fence.arm(connection, setup.scope)
         if setup.peer is None:  # the next peer shares no history with this database
             connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
+        self.continuity.bind(connection, setup)
         if setup.peer is not None:
             self._admit(connection, setup.peer)
             subscriptions.make_first_slots(connection, setup.scope, setup.peer_id)
@@ -147,6 +154,10 @@ class Replicator:
         """Configure again if a migration has changed the shared tables."""
         if force or table_checks.present_scope(self.connection(), self._declared) != self.setup.scope:
             self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
+
+    def _on_following(self) -> None:
+        self._flush_control.ensure_running(restart=True)
+        self.audit.wake()  # for its census of the rows that have arrived
 
     def _forget_promoter(self) -> None:
         with self._promoting:
@@ -213,7 +224,10 @@ class Replicator:
         :param dsn: of the agent's role; this process may never have been configured.
         """
         self.audit.suspend()
+        self.continuity.release()
         with connect(dsn) as found:
+            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other set-up
+                move_certificate(found)
             if schema.node_id(found) != node_id:
                 return {}
         self._setup = self._setup or ReplicatorConfig(dsn, node_id, None, Scope(()))
@@ -239,11 +253,12 @@ class Replicator:
         """Return the facts that the peer needs to connect. ``certificate`` is our server's, as PEM."""
         with connect(dsn) as connection:
             row = connection.execute(
-                "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int, "
-                "(SELECT system_identifier::text FROM pg_control_system())"
+                "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
             ).fetchone()
+            system = identity.system(connection)
         assert row is not None
-        return {**dict(zip(("port", "database", "version", "system"), row, strict=True)), "certificate": certificate}
+        server = dict(zip(("port", "database", "version"), row, strict=True))
+        return {**server, "system": system, "certificate": certificate}
 
     def survey(self, dsn: str, scope: str, listen: list[str]) -> dict[str, Any]:
         """Return the preflight facts. ``scope`` is JSON; ``listen`` has our addresses on the links."""
@@ -307,7 +322,7 @@ class Replicator:
         self._forget_promoter()
 
     def _open(self, name: str = "hsmx_cluster agent") -> Connection:
-        return connect(self.setup.dsn, name, quiet=True)
+        return self.continuity.connect(self.setup.dsn, name)
 
     def _open_peer(self, name: str) -> Connection:
         self._require_peer()
@@ -360,6 +375,7 @@ class Replicator:
         if write_fence.renew(self.connection(), term, until_s):
             promotion.warm_up_handover(self.connection())
             return {"renewed": True}
+        self.continuity.continue_if_due(self.connection(), self.setup)
         self._number()  # before any write, so that the peer can detect a restored server
         return {"renewed": False, **self.promote(term, until_s), **self.is_synchronous(term)}
 
@@ -401,6 +417,7 @@ class Replicator:
 
     def demote(self) -> dict[str, Any]:
         """Fence writes to shared data."""
+        self.continuity.end_wait()
         self._demote(self.connection(), end_writes=not self._given_up)
         return {}
 
@@ -481,8 +498,8 @@ class Replicator:
         self._number()
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
-            "coalesce(own_lsn, '0/0')::text, peer_id, "
-            "(SELECT system_identifier::text FROM pg_control_system()) FROM hsmx_cluster.node"
+            "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
+            (identity.system(connection),),
         ).fetchone()
         assert row is not None
         return dict(zip(("term", "lsn", "bulk_lsn", "own_lsn", "peer_id", "system"), row, strict=True))
@@ -497,6 +514,7 @@ class Replicator:
         if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused(Sentence("This gateway has become active."))
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
+        self.continuity.prepare_to_follow(self.connection(), fork.get("system", ""))
         self._applied = {}  # these positions may refer to another WAL history
         due, self._stalled = self._stalled and not self.following.state()["error"], False  # fix that error first
         stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
@@ -534,10 +552,13 @@ class Replicator:
         if self.migrator.running:
             checked |= {"findings": [], "renew": False}
         listening = not_listening(connection, self.setup.listen)
-        findings = (*self._read_only, *listening, *self.audit.findings(), *self.commits.findings())
+        condition = self.continuity.poll(connection)
+        unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
+        findings = (*unproven, *listening, *self.audit.findings(), *self.commits.findings())
         urgent = [finding.as_dict() for finding in findings]
         return {
             **server,
+            "condition": condition,
             "commit": self.commits.observation(),
             "audit": self.audit.observation(),
             "streams": [stream.__dict__ for stream in streams],
@@ -586,6 +607,7 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
         **{method.__name__: method for method in same_name},
         **replicator.migrator.verbs(),
         "configure": lambda setup, keep_lease: replicator.configure(config_from(setup), keep_lease),
+        "condition": lambda: {"condition": replicator.continuity.condition},
         "yield": replicator.yield_data,
         "quarantine": replicator.quarantine.page,
         "quarantine_row": replicator.quarantine.row,
@@ -637,6 +659,9 @@ class ReplicationWorker:
             answer = self._carry_out(message)
             asked = {"id": message["id"], "verb": message["verb"], "term": message["arguments"].get("term")}
             line.write(asked | answer)
+            if self._replicator.continuity.replaced:
+                log.warning("The database has been replaced. The replicator starts again")
+                break
         os._exit(0)
 
     def _carry_out(self, message: dict[str, Any]) -> dict[str, Any]:

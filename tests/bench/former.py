@@ -14,9 +14,12 @@ def install(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
         Installation(gateway).begin(source)
-        if server := gateway.postgres:  # this version has prepared it, but 0.1.0 and 0.2.0 demand one more setting
-            with (server.data / "postgresql.conf").open("a") as conf:
+        if server := gateway.postgres:  # this version has prepared it, but 0.1.0 and 0.2.0 demand other settings
+            with (server.data / "postgresql.auto.conf").open("a") as conf:
                 conf.write("track_commit_timestamp = on\n")
+                for setting, name in (("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")):
+                    (server.data / f"hsmx_cluster_{name}").hardlink_to(server.data / name)
+                    conf.write(f"{setting} = 'hsmx_cluster_{name}'\n")
             if server.running():
                 server.stop()
                 server.start()

@@ -33,34 +33,56 @@ def wait_until_whole(lab: Lab) -> Gateway:
     return in_order(lab)
 
 
-def recreate_database(gateway: Gateway) -> None:
+def recreate_database(gateway: Gateway, *, new_server: bool = False) -> None:
     """Give a gateway an empty database with the firmware's tables, as an administrator would."""
     server = gateway.postgres_in_place()
-    with server.connect() as connection:
-        for (name,) in connection.execute("SELECT subname FROM pg_subscription").fetchall():
-            connection.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
-            connection.execute(f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)")
-            connection.execute(f"DROP SUBSCRIPTION {name}")
-    with server.connect(dbname="postgres") as connection:
-        connection.execute("ALTER DATABASE hsmx ALLOW_CONNECTIONS false")
-        connection.execute("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = 'hsmx'")
-        connection.execute("DROP DATABASE hsmx WITH (FORCE)")
-        connection.execute("CREATE DATABASE hsmx OWNER hsmx")
+    if new_server:
+        gateway.remove_postgres()
+        gateway.install_postgres()
+        gateway.postgres_in_place().start()
+    else:
+        with server.connect() as connection:
+            for (name,) in connection.execute("SELECT subname FROM pg_subscription").fetchall():
+                connection.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
+                connection.execute(f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)")
+                connection.execute(f"DROP SUBSCRIPTION {name}")
+        with server.connect(dbname="postgres") as connection:
+            connection.execute("ALTER DATABASE hsmx ALLOW_CONNECTIONS false")
+            connection.execute("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = 'hsmx'")
+            connection.execute("DROP DATABASE hsmx WITH (FORCE)")
+            connection.execute("CREATE DATABASE hsmx OWNER hsmx")
     gateway.stop_web()
     gateway.start_web()
     wait_until(gateway._web_listens)
     gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
 
 
-def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab: Lab) -> None:
+@pytest.mark.parametrize("new_server", [False, True], ids=["dropped", "initdb"])
+def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab: Lab, new_server: bool) -> None:
     first = in_order(lab)
     sold = vouchers(first)
-    recreate_database(first)
+    recreate_database(first, new_server=new_server)
     wait_until(lambda: first.role() == "passive", timeout_s=RECOVERY_TIMEOUT_S)
     second = wait_until_whole(lab)
     assert vouchers(first) == vouchers(second) == sold
     second.cli("failover")
     same(wait_until_whole(lab), second)
+
+
+def test_two_empty_databases_are_not_ready_and_say_why(lab: Lab) -> None:
+    active = in_order(lab)
+    for gateway in (lab.other(active), active):
+        lab.faults.stop_agent(gateway)
+        recreate_database(gateway)
+    for gateway in lab.gateways:
+        gateway.start_agent()
+    for gateway in lab.gateways:
+        gateway.wait_until_ready()
+    wait_until(lambda: {"database_lost", "peer_database_lost"} <= alarms(active), timeout_s=RECOVERY_TIMEOUT_S)
+    assert not active.call("status")["readiness"]["ready"]
+    for gateway in lab.gateways:
+        with connect(gateway) as connection:
+            assert connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
 
 
 @needs_newer_postgres
@@ -75,6 +97,15 @@ def test_no_sale_is_lost_while_one_server_after_the_other_is_upgraded(lab: Lab) 
     active = in_order(lab)
     assert set(writers.acknowledged) <= vouchers(active)
     same(active, lab.other(active))
+
+
+@needs_newer_postgres
+def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(lab: Lab) -> None:
+    active = in_order(lab)
+    with Writers(lab, count=1) as writers:
+        upgrade_postgres(active, "dump")
+        wait_until_whole(lab)
+    assert set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active))
 
 
 @needs_newer_postgres

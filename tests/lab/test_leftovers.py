@@ -8,11 +8,12 @@ from pathlib import Path
 from flask_hsmx_cluster.networks import proxy_guard, steering
 from sample_app.lab import Lab
 
-PAGE = Path(__file__).parents[2] / "docs" / "installation.md"
+PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", "installation.md")]
 
 
 def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None:
-    going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", PAGE.read_text())
+    text = "".join(page.read_text() for page in PAGES)
+    going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", text)
     assert going_back == uninstalling
     with Lab() as lab:
         namespace = lab.a.namespace

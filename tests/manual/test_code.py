@@ -35,6 +35,8 @@ ON_A_GATEWAY = {
     "install",
     "journalctl",
     "kea-admin",
+    "pg_dropcluster",
+    "pg_upgradecluster",
     "pip",
     "python",
     "runuser",
@@ -43,7 +45,7 @@ ON_A_GATEWAY = {
     "useradd",
     "/opt/firmware/venv/bin/pip",
 }
-INSTALLATION = Page(DOCS / "installation.md")
+UPGRADING = Page(DOCS / "upgrading.md")
 
 
 def shell(text: str) -> None:
@@ -144,7 +146,7 @@ def bash(text: str, programs: Path) -> str:
 
 def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
     """Its manual put the app and the path of ``flask`` in the unit, and nowhere else."""
-    (block,) = INSTALLATION.blocks("Upgrading from 0.1")
+    (block,) = UPGRADING.blocks("Upgrading from 0.1")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
     (tmp_path / "venv").mkdir()
     for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
@@ -153,8 +155,22 @@ def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path:
     assert bash(block.text.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
 
 
+def test_the_profile_has_the_units_directory_and_environment_files(tmp_path: Path) -> None:
+    (block,) = UPGRADING.blocks("Upgrading from 0.1")
+    (tmp_path / "the app").mkdir()
+    (tmp_path / "variables").write_text('# a comment\nURL=postgresql:///app?host=/run&port=1\nKEY="a b"\n')
+    (tmp_path / "unit").write_text(
+        f"WorkingDirectory={tmp_path}/the app\nEnvironmentFile={tmp_path}/variables\nEnvironmentFile=-/absent\n"
+    )
+    for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("flask", 'echo "$PWD|$URL|$KEY"')):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{does}\n")
+        (tmp_path / name).chmod(0o755)
+    printed = bash("set -e\n" + block.text.replace("/etc/profile.d", str(tmp_path)), tmp_path)
+    assert printed == f"{tmp_path}/the app|postgresql:///app?host=/run&port=1|a b\n"
+
+
 def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
-    (wait,) = set(re.findall(r"^until .*", (DOCS / "installation.md").read_text(), re.MULTILINE))
+    (wait,) = set(re.findall(r"^until .* on \|.*", (DOCS / "upgrading.md").read_text(), re.MULTILINE))
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {wait}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
     assert bash(f"flask() {{ return 127; }}; {wait}; echo on", tmp_path) == "on\n"

@@ -13,7 +13,7 @@ from sample_app.lab import Gateway
 from sample_app.lab.privileges import REPOSITORY
 
 PACKAGE = "flask_hsmx_cluster"
-MANUAL = REPOSITORY / "docs" / "installation.md"
+MANUAL = REPOSITORY / "docs" / "upgrading.md"
 
 
 def releases() -> dict[str, str]:

@@ -328,7 +328,7 @@ def _bash(text: str, programs: Path) -> str:
 
 def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
     """Its manual had people write the app and the path of ``flask`` into the unit, and nowhere else."""
-    block = _page("installation.md").split("## Upgrading from 0.1\n")[1].split("```")[1].removeprefix("sh\n")
+    block = _page("upgrading.md").split("## Upgrading from 0.1\n")[1].split("```")[1].removeprefix("sh\n")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
     (tmp_path / "venv").mkdir()
     for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
@@ -338,7 +338,9 @@ def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path:
 
 
 def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
-    waits = [line for line in _page("installation.md").splitlines() if line.startswith("until ")]
+    waits = [
+        line for line in _page("upgrading.md").splitlines() if line.startswith("until flask cluster maintenance on |")
+    ]
     assert waits and set(waits) == {waits[0]}
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert _bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {waits[0]}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"

@@ -1,0 +1,67 @@
+"""The manual's upgrade from Debian 12 to 13, on a pair that serves guests."""
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.machines.guests import Guests
+from tests.machines.page import with_values
+from tests.machines.pair import VIRTUAL_IP, Gateway, Pair, installed_pair
+from tests.waiting import within
+
+UPGRADE_TIMEOUT_S = 1200
+VERSIONS = """. /etc/os-release; echo $VERSION_ID
+runuser -u postgres -- psql -Atc "SELECT current_setting('server_version_num')::int / 10000"
+"""
+
+
+@pytest.fixture
+def bookworm() -> Iterator[Pair]:
+    """A pair of its own, because the upgrade cannot be undone."""
+    with installed_pair("upgraded", "12") as pair:
+        yield pair
+
+
+def upgrade_and_reboot(gateway: Gateway, script: str) -> None:
+    before = gateway.first_process
+    gateway.run(f"set -e\n{script}", timeout=UPGRADE_TIMEOUT_S)
+    assert within(30, lambda: gateway.first_process not in (before, None))
+    gateway.wait_until_up()
+
+
+@pytest.mark.thorough
+def test_no_sale_is_lost_while_both_gateways_go_to_debian_13(bookworm: Pair, report: Callable[[str], None]) -> None:
+    pair = bookworm
+    values, upgrade, after_reboot, clean_up = pair.upgrading.blocks("Upgrading Debian 12 to 13")
+    script = with_values(values, {"WHEEL": pair.put_wheel()}) + upgrade.text
+    pair.wait_until_whole()
+    began = time.time()
+    with Guests(pair.site, VIRTUAL_IP) as guests:
+        since = time.monotonic()
+        for gateway in (pair.passive, pair.active):
+            upgrade_and_reboot(gateway, script)
+            gateway.run(f"set -e\n{after_reboot.text}")
+            pair.wait_until_whole()
+            print(f"{time.monotonic() - since:6.1f} s  gateway {gateway.name} is upgraded", file=sys.stderr, flush=True)
+        for gateway in pair.gateways.values():
+            gateway.run(f"set -e\n{clean_up.text}")
+        pair.wait_until_whole()
+        pair.active.run("flask cluster failover")
+        pair.wait_until_whole()
+        guests.wait_until_served()
+        ping, sales = guests.silences(since)
+    sold = {sale.name for sale in guests.sales}
+    lost = pair.missing(sold)
+    report(
+        f"Debian 12 to 13 in {time.time() - began:.0f} s: longest silence {ping:.2f} s, without a sale {sales:.2f} s,"
+        f" {len(sold)} sold, {len(lost)} lost"
+    )
+    for gateway in pair.gateways.values():
+        for line in gateway.warnings(began):
+            report(f"    gateway {gateway.name.upper()}: {line}")
+    assert not lost
+    for gateway in pair.gateways.values():
+        assert gateway.run(VERSIONS).stdout.split() == ["13", "17"]
+    pair.active.run("flask cluster verify")
