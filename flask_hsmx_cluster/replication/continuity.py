@@ -229,7 +229,8 @@ def _unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> Data
             Sentence("The database has been replaced, and session %(pid)s may still be restoring it.", pid=str(pid)),
             Sentence("Wait for the restore to finish, or end that session."),
         )
-    if any(setup.scope.shared()) and not any(table_checks.present_scope(connection, setup.scope).shared()):
+    shares_tables = any(setup.scope.shared()) or any(pattern.kind != "local" for pattern in setup.scope.patterns)
+    if shares_tables and not any(table_checks.present_scope(connection, setup.scope).shared()):
         return DatabaseFailure(
             Sentence("The database has been replaced, and has none of the shared tables."),
             Sentence("Run the firmware's migration (for example: flask db upgrade)."),

@@ -41,7 +41,7 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.peer_steps (
 CREATE TABLE IF NOT EXISTS hsmx_cluster.passive_steps (
     single boolean PRIMARY KEY DEFAULT true CHECK (single), taken text[] NOT NULL);
 -- Tables that a step has filled under may_write(), or from what it dropped. They are shared until declared.
-CREATE TABLE IF NOT EXISTS hsmx_cluster.new_table (relation oid PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS hsmx_cluster.new_table (relation regclass PRIMARY KEY);
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.version_tables() RETURNS SETOF regclass
 BEGIN ATOMIC
