@@ -3,12 +3,26 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_interface
 from typing import Any
+from wsgiref.types import StartResponse, WSGIEnvironment
 
-from flask import Flask, Response, current_app, make_response, render_template, request, request_started, url_for
+from flask import (
+    Flask,
+    Response,
+    after_this_request,
+    current_app,
+    got_request_exception,
+    has_request_context,
+    make_response,
+    render_template,
+    request,
+    request_started,
+    url_for,
+)
+from sqlalchemy import Engine, event
+from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from ..errors import ClusterError, NotActive
@@ -23,6 +37,8 @@ log = logging.getLogger(__name__)
 #: The write fence's errors are recognised by their SQLSTATE and message prefix.
 SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
+#: The key of the WSGI environment under which a refusal is noted.
+_REFUSAL = "hsmx_cluster.refusal"
 
 ErrorHandler = Callable[[Any], Any]
 
@@ -53,68 +69,91 @@ def refused_write(error: BaseException) -> Response | None:
 
 
 def register(app: Flask) -> None:
-    """Show the page for refused writes, where the host has no handler of its own for these errors."""
+    """Show the page for refused writes, where the host has no handler of its own for these errors.
+
+    Error handlers miss some refusals: those after the view, as of Flask-Security's commits, and those that
+    Flask-RESTful, Flask-RESTX or a blueprint's catch-all handler take. These are noted, and replace the 500 response.
+    """
 
     def handle(error: Exception) -> Any:
         answer = refused_write(error)
         if answer is not None:
             return answer
-        handler = _host_handler(app, error, handle)
+        handler = next((handler for _kind, handler in _handlers(app, None, type(error)) if handler is not handle), None)
         if handler is None:
             raise error
         return app.ensure_sync(handler)(error)
 
     for kind in _kinds():
-        if kind not in app.error_handler_spec[None][None]:
+        if kind not in dict(_handlers(app, None, kind)):
             app.register_error_handler(kind, handle)
-    request_started.connect(_wrap_error_handling, app)
+    request_started.connect(_watch_response, app)
+    got_request_exception.connect(_note_unhandled, app)
+    if not event.contains(Engine, "handle_error", _note_if_caught):
+        event.listen(Engine, "handle_error", _note_if_caught)
+    if app.config["PROPAGATE_EXCEPTIONS"] or app.testing or app.debug:
+        app.wsgi_app = _PropagatedRefusals(app)  # type: ignore[method-assign]
 
 
-def _wrap_error_handling(app: Flask, **_extra: Any) -> None:
-    """Wrap the app's error handling at request time, because an ``Api`` created after ``init_app`` wraps it, too."""
-    if not isinstance(app.handle_user_exception, _FallbackHandler):
-        app.handle_user_exception = _FallbackHandler(app.handle_user_exception)  # type: ignore[method-assign, assignment]
-        app.handle_exception = partial(_handle_late, app.handle_exception)  # type: ignore[method-assign]
+def _handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
+    """Return the app's or a blueprint's handlers of an error class, the most specific first."""
+    registered = app.error_handler_spec.get(blueprint, {}).get(None, {})
+    return [(base, registered[base]) for base in kind.__mro__ if base in registered]
 
 
-def _handle_late(handle: ErrorHandler, error: Exception) -> Any:
-    """Replace the 500 response to a write that was refused after the view, as Flask-Security's commits are."""
-    refusal = _refusal_behind(error)
-    if refusal is None or (answer := refused_write(refusal)) is None:
-        return handle(error)
-    return current_app.finalize_request(answer, from_error_handler=True)
+def _watch_response(_app: Flask, **_extra: Any) -> None:
+    """Be the first to see the response: a function that failed after the view fails again on the 500 response."""
+    after_this_request(_replace_server_error)
 
 
-def _refusal_behind(error: BaseException) -> BaseException | None:
-    """Return the write fence's error, also if the host has raised another one from it."""
-    return next((found for found in (error, error.__cause__) if found is not None and is_refusal(found)), None)
+def _note_unhandled(_app: Flask, exception: BaseException, **_extra: Any) -> None:
+    """Note the refusal behind an unhandled error, also if the host has raised another error from it."""
+    causes = (exception, exception.__cause__)
+    request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refusal(cause)), None)
 
 
-class _FallbackHandler:
-    """Replaces the 500 response to a refused write if the app's error handlers were bypassed.
-
-    Flask-RESTful and Flask-RESTX do so for their resources, and so does a blueprint's handler of all exceptions.
-    """
-
-    def __init__(self, handle: ErrorHandler) -> None:
-        self._handle = handle
-
-    def __call__(self, error: Exception) -> Any:
-        answer = self._handle(error)
-        refusal = _refusal_behind(error)
-        if refusal is None or (_host_expects(error) and not _is_resource()):
-            return answer
-        response = current_app.make_response(answer)
-        return refused_write(refusal) if response.status_code == 500 else response
+def _note_if_caught(context: ExceptionContext) -> None:
+    """Note a refusal that a catch-all handler will take. Flask sends no signal for it."""
+    error = context.sqlalchemy_exception
+    if error and has_request_context() and is_refusal(error) and (_is_resource() or _blueprint_catches_all(error)):
+        request.environ[_REFUSAL] = error
 
 
-def _host_expects(error: Exception) -> bool:
-    """Return whether the host handled the error on purpose, and not in a blueprint's catch-all handler."""
-    for name in request.blueprints:
-        handlers = current_app.error_handler_spec[name][None]
-        if kind := next((kind for kind in type(error).__mro__ if kind in handlers), None):
-            return kind is not Exception
-    return True
+def _blueprint_catches_all(error: Exception) -> bool:
+    kinds = (kind for name in request.blueprints for kind, _handler in _handlers(current_app, name, type(error)))
+    return next(kinds, None) is Exception
+
+
+def _replace_server_error(response: Any) -> Any:
+    """Change a 500 response in place: Flask drops a new one if a later ``after_request`` function fails."""
+    refusal = request.environ.get(_REFUSAL) if response.status_code == 500 else None
+    if refusal is not None and (answer := refused_write(refusal)) is not None:
+        response.status_code = answer.status_code
+        response.set_data(answer.get_data())
+        response.headers.update(answer.headers)
+    return response
+
+
+class _PropagatedRefusals:
+    """WSGI middleware for an app that propagates its exceptions, and so has no 500 response to replace."""
+
+    def __init__(self, app: Flask) -> None:
+        self._app = app
+        self._wrapped = app.wsgi_app
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        try:
+            return self._wrapped(environ, start_response)
+        except Exception:
+            if environ.get(_REFUSAL) is None:
+                raise
+            with self._app.request_context(environ):
+                answer: Response = _replace_server_error(Response(status=500))
+            return answer(environ, start_response)
+
+    def __getattr__(self, name: str) -> Any:
+        """Let the host go on using the middleware that it had put there."""
+        return getattr(self._wrapped, name)
 
 
 def _is_resource() -> bool:
@@ -130,13 +169,6 @@ def _kinds() -> Iterator[type[Exception]]:
     except ImportError:  # its C library is missing: then the host does not use it either
         return
     yield ReadOnlySqlTransaction
-
-
-def _host_handler(app: Flask, error: Exception, ours: ErrorHandler) -> ErrorHandler | None:
-    """Return the handler that would have got the error if ours were not there."""
-    handlers = app.error_handler_spec[None][None]
-    found = (handlers.get(kind) for kind in type(error).__mro__)
-    return next((handler for handler in found if handler is not None and handler is not ours), None)
 
 
 def _roll_back() -> None:

@@ -21,7 +21,7 @@ from .fake_agent import CODE, FakeAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
-from .test_refusal import refused, stands_by
+from .test_refusal import refused, stands_by, write_through_an_engine
 
 # What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -172,6 +172,20 @@ def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, p
     answer = app.test_client().delete("/voucher")
     assert (answer.status_code, answer.json["error"]["code"]) == (409, "not_active")
     assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
+
+
+def test_a_refused_write_behind_the_catch_all_handler_of_an_api(embed: Any, agent: FakeAgent) -> None:
+    from flask_restx import Api, Resource
+
+    class Voucher(Resource):
+        def delete(self) -> None:
+            write_through_an_engine()
+
+    stands_by(agent)
+    app, api = embed(Api)
+    api.errorhandler(Exception)(lambda error: ({"message": "sorry"}, 500))
+    api.add_resource(Voucher, "/voucher")
+    assert app.test_client().delete("/voucher").json["error"]["code"] == "not_active"
 
 
 def test_talisman(embed: Any, formed: FakeAgent) -> None:

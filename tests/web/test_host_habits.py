@@ -26,7 +26,7 @@ from .test_access import rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
-from .test_refusal import raise_, refused
+from .test_refusal import write_through_an_engine
 
 READERS = {
     "data": lambda: request.data,
@@ -108,7 +108,7 @@ def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
 def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Exception], status: int) -> None:
     shop = Blueprint("shop", __name__)
-    shop.add_url_rule("/voucher", "voucher", lambda: raise_(refused()))
+    shop.add_url_rule("/voucher", "voucher", write_through_an_engine)
     shop.register_error_handler(kind, lambda error: ("sorry", 500))
     app.register_blueprint(shop)
     assert app.test_client().get("/voucher").status_code == status

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from flask import Flask, after_this_request
+from sqlalchemy import NullPool, create_engine, event
 from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
@@ -33,6 +35,18 @@ class OldDriverError(Exception):
 
 def refused(message: str = GUARD, sqlstate: str = "25006") -> InternalError:
     return InternalError("UPDATE voucher ...", {}, DriverError(message, sqlstate))
+
+
+def write_through_an_engine() -> None:
+    """Let SQLAlchemy itself raise the write fence's error."""
+
+    class Refusal(sqlite3.InternalError):
+        sqlstate = "25006"
+
+    engine = create_engine("sqlite://", poolclass=NullPool)
+    with engine.connect() as connection:
+        event.listen(engine, "do_execute", lambda *_arguments: raise_(Refusal(GUARD)))
+        connection.exec_driver_sql("DELETE FROM voucher")
 
 
 def host(app: Flask, error: Exception) -> Any:
@@ -72,7 +86,10 @@ def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
 
 
 @pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
-def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, where: str) -> None:
+@pytest.mark.parametrize("propagate", [False, True])
+def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, where: str, propagate: bool) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = propagate
+
     def view() -> str:
         if where == "wrapped":
             raise RuntimeError("no voucher") from refused()
@@ -86,6 +103,25 @@ def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, wher
     app.add_url_rule("/voucher", view_func=view)
     answer = app.test_client().get("/voucher")
     assert answer.status_code == 409 and "This gateway is passive" in answer.text
+
+
+def test_the_app_keeps_its_own_methods(make_app: Callable[..., Flask]) -> None:
+    app = make_app(TESTING=False)
+    assert host(app, ValueError()).get("/voucher").status_code == 500
+    assert app.test_client().get("/unknown").status_code == 404
+    assert not [name for name in vars(app) if callable(getattr(Flask, name, None))]
+
+
+def test_a_late_refusal_has_the_hosts_headers(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
+    stands_by(agent)
+    app = make_app(TESTING=False)
+    app.after_request(lambda response: response.headers.add("Access-Control-Allow-Origin", "*") or response)
+    error = RuntimeError("no voucher")
+    error.__cause__ = refused()
+    answer = host(app, error).post("/voucher", json={})
+    assert answer.json["error"]["code"] == "not_active"
+    assert answer.headers["Access-Control-Allow-Origin"] == "*"
+    assert answer.content_length == len(answer.data)
 
 
 def test_the_host_hears_of_a_refused_write(app: Flask, agent: FakeAgent) -> None:
