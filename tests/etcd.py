@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import subprocess
+from collections.abc import Sequence
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -34,14 +35,17 @@ class Authority:
         )
         self.ca = self._write("ca.pem", found.public_bytes(serialization.Encoding.PEM))
 
-    def certify(self, name: str, *addresses: str) -> tuple[Path, Path]:
+    def certify(self, name: str, *addresses: str, usages: Sequence[x509.ObjectIdentifier] = ()) -> tuple[Path, Path]:
         """Return the files of a new certificate and its key.
 
         :param addresses: for which it is valid.
+        :param usages: its extended key usages; none: any.
         """
         key = ec.generate_private_key(ec.SECP256R1())
         names = [x509.IPAddress(ip_address(one)) for one in addresses]
-        extensions = [x509.SubjectAlternativeName(names)] if names else []
+        extensions: list[x509.ExtensionType] = [x509.SubjectAlternativeName(names)] if names else []
+        if usages:
+            extensions.append(x509.ExtendedKeyUsage(usages))
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         found = self._build(subject, key.public_key(), *extensions).sign(self._key, hashes.SHA256())
         private = key.private_bytes(

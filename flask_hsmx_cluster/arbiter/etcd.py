@@ -27,6 +27,9 @@ STEP_S = 0.4
 MAX_ANSWER = 64 * 1024
 #: The key that the health probe reads. It need not exist.
 PROBE_KEY = "/hsmx-cluster/"
+#: The extended key usages in DER. The ssl module does not report them.
+_SERVER_AUTH = bytes.fromhex("06082b06010505070301")
+_CLIENT_AUTH = bytes.fromhex("06082b06010505070302")
 
 
 class NoAnswer(ClusterError):
@@ -43,6 +46,7 @@ class Etcd:
         self._first = 0  # index of the member that answered last
         self._connection: http.client.HTTPConnection | None = None
         self._lease = ""
+        self._server_certificate = b""
 
     def context(self) -> ssl.SSLContext:
         """Build a TLS context from the certificate files, which may have been renewed.
@@ -172,6 +176,12 @@ class Etcd:
             raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_error_text(error))) from None
         if len(content) > MAX_ANSWER:
             raise NoAnswer(Sentence("the answer is too long for etcd"))
+        if status == 503 and b"etcdserver:" not in content and _lacks_client_usage(self._server_certificate):
+            raise NoAnswer(
+                Sentence(
+                    "its server certificate lacks the key usage clientAuth, which etcd needs for its JSON interface"
+                )
+            )
         if status != 200:
             raise NoAnswer(Sentence("HTTP status %(status)s%(content)s", status=status, content=_reason(content)))
         reply = _object(content)
@@ -211,6 +221,7 @@ class Etcd:
             if isinstance(error, OSError):
                 raise NoAnswer(handshake_failure(error)) from None
             raise
+        self._server_certificate = encrypted.getpeercert(binary_form=True) or b""
         connection = http.client.HTTPConnection(host, port)
         connection.sock = encrypted
         return connection
@@ -242,6 +253,11 @@ def _bounded(used: socket.socket, seconds: float) -> Iterator[None]:
         timer.cancel()
     if late.is_set():
         raise TimeoutError
+
+
+def _lacks_client_usage(certificate: bytes) -> bool:
+    """Return whether a certificate in DER is for servers only. etcd's JSON gateway shows it to etcd as a client."""
+    return _SERVER_AUTH in certificate and _CLIENT_AUTH not in certificate
 
 
 def _base64(text: str) -> str:

@@ -20,7 +20,10 @@ SET_UP_INTERVAL_S = 2.0
 SET_UP_TIMEOUT_S = 5.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
 AWAY_ALARM_S = 15.0
-REMEDY = Sentence("Check that etcd is running, that this gateway can reach it, and that the certificates are valid.")
+REMEDY = Sentence(
+    "Check that etcd is running, that this gateway can reach it, and that the certificates are valid. All of them, "
+    "also etcd's own, must come from the authority that etcd trusts, and allow client authentication (clientAuth)."
+)
 
 
 class ArbiterManager(WorkerManager[ArbiterProcess]):

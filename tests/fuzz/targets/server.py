@@ -53,6 +53,9 @@ class Connection:
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(_Stream(next(self._answers, b"")))
 
+    def getpeercert(self, binary_form: bool) -> bytes:
+        return b""
+
     def sendall(self, _data: bytes) -> None: ...
 
     def setsockopt(self, *_words: int) -> None: ...

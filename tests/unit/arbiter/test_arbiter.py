@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from flask_hsmx_cluster.agent.workers import ArbiterProcess
 from flask_hsmx_cluster.alarms import AlarmRegistry
@@ -299,6 +300,24 @@ def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any,
     server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
     with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"status 503{said}$"):
         one.look()
+
+
+@pytest.mark.parametrize(
+    ("usages", "reason", "named"),
+    [
+        ([Usage.SERVER_AUTH], "connection closed", True),
+        ([Usage.SERVER_AUTH], "etcdserver: no leader", False),
+        ([Usage.SERVER_AUTH, Usage.CLIENT_AUTH], "connection closed", False),
+    ],
+)
+def test_a_certificate_for_servers_only_is_named_as_the_cause(
+    authority: Authority, serve: Any, usages: list[Any], reason: str, named: bool
+) -> None:
+    server = serve(answers(ok({"error": reason}).replace(b"200 OK", b"503 No")))
+    server.context.load_cert_chain(*authority.certify("server", "127.0.0.1", usages=usages))
+    with client(stated(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
+        etcd.look()
+    assert ("clientAuth" in raised.value.message) is named
 
 
 def told(path: str, **parts: Any) -> Answer:
