@@ -5,6 +5,7 @@ from __future__ import annotations
 import grp
 import http.client
 import importlib.metadata
+import json
 import os
 import pwd
 import re
@@ -22,6 +23,7 @@ from ..config import ConfigVars
 from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
 from ..extension import state
 from ..linux.nftables import run
+from ..pppoe import pppd
 from ..replication import commands as database
 from ..replication.manager import link_addresses
 from ..services.config import ServicesConfig
@@ -329,9 +331,9 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
     if not kind.startswith("application/octet-stream"):
         yield Finding(
             "web_other",
-            f"Another application answers at {where}, or {here.config.peer_path} requires a login (status "
-            f"{answer.status}).",
-            "Let the web server pass this path to the app without a login.",
+            f"Another application answers at {where}, or {here.config.peer_path} requires a login, HTTPS or a host "
+            f"name (status {answer.status}).",
+            "Let the web server and the app's middleware pass this path on, with an IP address as the host name.",
         )
     elif answer.status in (403, 503) and here.agent_error is None:
         remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
@@ -380,14 +382,29 @@ def _files(_here: Machine) -> Iterator[Finding]:
 
 
 def _services(here: Machine) -> Iterator[Finding]:
-    units = [service for service in ServicesConfig.from_json(here.config.services).services if service.unit]
-    if units and not machine.POLKIT.exists():
+    units = [service.unit for service in ServicesConfig.from_json(here.config.services).services if service.unit]
+    if not units or _agent_is_root():
+        return
+    yield from _program("pkaction", "polkitd", "the agent is not allowed to start units")
+    try:
+        rule = machine.POLKIT.read_text(errors="replace")
+    except FileNotFoundError:
         yield Finding(
             "polkit",
             f"{machine.POLKIT} is missing: the agent is not allowed to start the units of your services.",
             INSTALL,
         )
-        yield from _program("pkaction", "polkitd", "the agent is not allowed to start units")
+        return
+    except PermissionError:  # only root may look there
+        return
+    if unlisted := [name for name in units if json.dumps(name) not in rule]:
+        yield Finding("polkit", f"{machine.POLKIT} does not allow the agent to start {', '.join(unlisted)}.", INSTALL)
+
+
+def _agent_is_root() -> bool:
+    if not unit.INSTALLED.exists():
+        return False
+    return unit.read(unit.INSTALLED.read_text(errors="replace")).get("User", [])[-1:] in ([], ["root"], ["0"])
 
 
 def _pppoe(here: Machine) -> Iterator[Finding]:
@@ -396,6 +413,12 @@ def _pppoe(here: Machine) -> Iterator[Finding]:
             "program",
             f"{here.config.pppd} is not installed: no PPPoE connection is dialled.",
             "apt-get install ppp. Then, as root: flask cluster agent install --pppoe",
+        )
+        return
+    needs_route = here.held and any(connection.default_route for connection in here.held.pppoe)
+    if needs_route and not _agent_is_root() and pppd.refuses_default_route(here.config.pppd):
+        yield Finding(
+            "unit_pppoe", f"{machine.PPP_PEER} lacks defaultroute, which this pppd needs.", f"{INSTALL} --pppoe"
         )
 
 

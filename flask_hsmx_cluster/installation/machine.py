@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import grp
+import json
 import os
 import pwd
 import re
@@ -20,13 +21,14 @@ from ..linux import file_io
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..linux.nftables import ToolFailed, run
 from ..linux.ports import write_sysctl
+from ..pppoe import pppd
 from . import unit
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
 USER = "hsmx-cluster"
 POLKIT = Path("/etc/polkit-1/rules.d/50-hsmx-cluster.rules")
 PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
-PPP_PEER = Path("/etc/ppp/peers/hsmx-cluster")
+PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, s.
@@ -47,7 +49,9 @@ CapabilityBoundingSet=CAP_SETUID CAP_SETGID
 ReadWritePaths=/run
 """
 #: Options that pppd accepts only from a file of root's.
-PPP_PEER_TEXT = "plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n"
+PPP_PEER_TEXT = "".join(f"{option}\n" for option in pppd.PRIVILEGED)
+#: As versions up to 0.2.0 wrote it.
+_FORMER_PPP_PEER_TEXT = "plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n"
 _SYSCTL_TEXT = """\
 # Written by `flask cluster agent install`: PostgreSQL listens on the links from its start, also if they have their
 # addresses later. Not for IPv6: there the kernel would also send from an address that this gateway no longer has.
@@ -118,9 +122,11 @@ class Installer:
         for name in web if group else ():
             self.restart_web |= self._join(name, group)
         if units := [service.unit for service in self._config.services if service.unit]:
-            self._write(POLKIT, _POLKIT_TEXT % (", ".join(f'"{name}"' for name in units), user))
+            self._write(POLKIT, _POLKIT_TEXT % (", ".join(map(json.dumps, units)), user))
         if pppoe:
             self._allow_pppoe(user)
+        elif PPP_PEER.exists() and PPP_PEER.read_text(errors="replace") == _FORMER_PPP_PEER_TEXT:
+            self._write(PPP_PEER, PPP_PEER_TEXT)
         self._write(SYSCTL, _SYSCTL_TEXT)
         write_sysctl(NONLOCAL_BIND.relative_to("/proc/sys/net"), "1")
         text = unit.render(site)

@@ -6,6 +6,7 @@ for them regularly, because it forgets them when it restarts.
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Iterator
@@ -23,7 +24,7 @@ from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.manager import ServicesManager
-from . import config
+from . import config, pppd
 
 PPPOE_JOB = "PPPoE: look"
 LOOK_INTERVAL_S = 1.0
@@ -228,6 +229,16 @@ def _find_obstacle(program: str, connections: list[config.Connection]) -> Alarm 
             "warning",
             Sentence("This gateway could not dial after a failover, because it cannot run %(path)s.", path=program),
             Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
+        )
+    needs_route = any(connection.default_route for connection in connections)
+    if needs_route and os.geteuid() != 0 and pppd.refuses_default_route(program):
+        return Alarm(
+            "pppoe",
+            "warning",
+            Sentence(
+                "This gateway could not dial after a failover, because %(path)s is outdated.", path=str(pppd.PEER_PATH)
+            ),
+            Sentence("Run as root: flask cluster agent install --pppoe"),
         )
     with closing(RequestSocket()) as requests:
         links = requests.carriers()

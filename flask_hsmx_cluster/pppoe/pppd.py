@@ -7,6 +7,7 @@ known log lines are parsed; the rest is discarded.
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import os
 import re
@@ -23,6 +24,7 @@ from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
+PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
 #: LCP echo interval, s, and the number of unanswered echoes that ends a session.
 ECHO_INTERVAL_S, ECHOES_LOST = 2, 3
 #: PADI timeout, s (it doubles), and number of attempts.
@@ -32,8 +34,11 @@ DISCOVERY_S, DISCOVERIES = 1, 3
 ASK_AGAIN_S, ASKED = 1, 30
 #: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
 ROUTE_METRIC = 5
-#: Privileged options. Without root, they must be in :data:`PEER_FILE`.
-PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}")
+#: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
+PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}", "defaultroute")
+#: The first version of pppd in which ``defaultroute`` is privileged.
+_STRICT_VERSION = (2, 5, 3)
+_VERSION_TIMEOUT_S = 2.0
 LONGEST_LOG_LINE = 4096
 #: Maximum log output per read, bytes. A pppd that writes more is killed.
 MAX_LOG = 256 * 1024
@@ -56,7 +61,7 @@ def options(connection: Connection, privileged: bool) -> str:
     :param privileged: pppd runs as root; otherwise what only root may say is in the file :data:`PEER_FILE`.
     """
     size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
-    lines = list(PRIVILEGED) if privileged else []
+    lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
     lines += [
         f"pppoe-padi-timeout {DISCOVERY_S}",
         f"pppoe-padi-attempts {DISCOVERIES}",  # behind the port it ignores them
@@ -88,8 +93,43 @@ def options(connection: Connection, privileged: bool) -> str:
         lines.append(f"rp_pppoe_service {quoted(connection.service)}")
     if connection.concentrator:
         lines.append(f"rp_pppoe_ac {quoted(connection.concentrator)}")
-    lines.append("defaultroute" if connection.default_route else "nodefaultroute")
+    if not connection.default_route:
+        lines.append("nodefaultroute")
     return "\n".join(lines) + "\n"
+
+
+def arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
+    """Return pppd's arguments; see :func:`options`."""
+    if privileged:
+        return ["file", str(options_file)]
+    # Up to version 0.2.0, the peer file lacked the option. It stays so until root installs it again.
+    route = ["defaultroute"] if connection.default_route and not _peer_file_sets_route() else []
+    return ["call", PEER_FILE, "file", str(options_file), *route]
+
+
+def refuses_default_route(program: str) -> bool:
+    """Return whether pppd wants ``defaultroute`` from the peer file, which lacks it."""
+    try:
+        modified_at = os.stat(program).st_mtime
+        return PEER_PATH.exists() and not _peer_file_sets_route() and _version(program, modified_at) >= _STRICT_VERSION
+    except (OSError, subprocess.SubprocessError):
+        return False
+
+
+def _peer_file_sets_route() -> bool:
+    try:
+        return "defaultroute" in map(str.strip, PEER_PATH.read_text(errors="replace").splitlines())
+    except OSError:
+        return False
+
+
+@functools.lru_cache(maxsize=1)
+def _version(program: str, _modified_at: float) -> tuple[int, ...]:
+    """Return pppd's version; empty if it names none. It is asked again only after an upgrade."""
+    argv = [program, "--version"]
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_VERSION_TIMEOUT_S)
+    match = re.search(rb"pppd version (\d+)\.(\d+)\.(\d+)", result.stdout + result.stderr)
+    return tuple(map(int, match.groups())) if match else ()
 
 
 @dataclass
@@ -146,6 +186,11 @@ class PppdLog:
     def _on_kernel(self) -> None:
         self.fault = _EXITS[4]
 
+    def _on_privilege(self, option: str) -> None:
+        self.fault = Sentence(
+            "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe", option=option
+        )
+
     def _on_padt(self) -> None:
         self.ended_properly = True
 
@@ -167,15 +212,14 @@ _LINES = tuple(
         (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", "error"),
         (r"No response to \d{1,5} echo-requests", "unanswered"),
         (r"Sent PADT", "padt"),
+        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privilege"),
         # The plugin exits with the generic error status before pppd can report the specific one.
         (r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported", "kernel"),
     )
 )
 _EXITS = {
     1: Sentence("pppd exited with an error."),
-    2: Sentence(
-        "pppd rejected its options. It may be too old, or %(path)s may be missing.", path=f"/etc/ppp/peers/{PEER_FILE}"
-    ),
+    2: Sentence("pppd rejected its options. It may be too old, or %(path)s may be missing.", path=str(PEER_PATH)),
     3: Sentence("pppd cannot run: it is not setuid root."),
     4: Sentence("This gateway's kernel has no PPP support."),
     0: Sentence("The provider has ended the session."),
@@ -210,9 +254,8 @@ class Pppd:
         :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
         """
         privileged = os.geteuid() == 0
-        call = [] if privileged else ["call", PEER_FILE]
         # It ends with this process; where pppd is setuid root the kernel forgets that, and `end_orphans` remains.
-        argv = ["setpriv", "--pdeathsig", "TERM", self._program, *call, "file", str(self._file)]
+        argv = ["setpriv", "--pdeathsig", "TERM", self._program, *arguments(self.connection, privileged, self._file)]
         self.log.own_mac = _mac(self.connection.port)
         if not self.log.own_mac:  # pppd would take its name for an unknown option
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))

@@ -18,6 +18,8 @@ REMEDY = Sentence("Install or unmask it again.")
 #: The agent's sandbox shows these directories as a unit sees them.
 _VISIBLE = ("/bin/", "/opt/", "/sbin/", "/usr/")
 _PROPERTIES = "LoadState,ExecStart,RootDirectory,RootImage"
+#: Without it, systemd lets only root start units.
+_POLKIT = "polkit.service"
 
 
 def program_obstacle(argv: Sequence[str]) -> str:
@@ -38,6 +40,8 @@ def program_obstacle(argv: Sequence[str]) -> str:
 def unit_obstacle(unit: str, timeout_s: float) -> str:
     """Return why systemd would not start a unit; empty if nothing is known against it."""
     argv = [SYSTEMCTL, "show", f"--property={_PROPERTIES}", unit]
+    if os.geteuid() != 0:
+        argv.append(_POLKIT)
     try:
         output = subprocess.run(
             argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, check=True
@@ -46,15 +50,23 @@ def unit_obstacle(unit: str, timeout_s: float) -> str:
         return Sentence("%(program)s cannot be started: %(why)s.", program=SYSTEMCTL, why=cause_of(error))
     except subprocess.SubprocessError:
         return Sentence("systemd does not report the state of %(unit)s.", unit=unit)
-    text = output.decode(errors="replace")
-    if (state := re.search(r"^LoadState=([a-z-]+)$", text, re.MULTILINE)) and state[1] != "loaded":
-        return Sentence("systemd reports the unit %(unit)s as %(state)s.", unit=unit, state=state[1])
+    text, _, polkit = output.decode(errors="replace").partition("\n\n")
+    if state := _load_failure(text):
+        return Sentence("systemd reports the unit %(unit)s as %(state)s.", unit=unit, state=state)
+    if state := _load_failure(polkit):
+        return Sentence("The agent needs polkitd to start units, but systemd reports it as %(state)s.", state=state)
     if re.search(r"^Root(Directory|Image)=.", text, re.MULTILINE):
         return ""  # its programs are elsewhere
     for program in re.findall(r"^ExecStart=\{ path=(\S+) ;.* ignore_errors=no ", text, re.MULTILINE):
         if program.startswith(_VISIBLE) and _is_absent(program):
             return _missing(program)
     return ""
+
+
+def _load_failure(properties: str) -> str:
+    """Return a unit's load state, such as ``masked``; empty if it is loaded."""
+    state = re.search(r"^LoadState=([a-z-]+)$", properties, re.MULTILINE)
+    return state[1] if state and state[1] != "loaded" else ""
 
 
 def _is_absent(path: str) -> bool:

@@ -300,6 +300,32 @@ def test_a_rule_of_polkit_is_asked_for_by_units_of_services(root: Path, service:
         assert ("polkit" in [one.key for one in found]) is missing
 
 
+@pytest.mark.parametrize(
+    ("pkaction", "listed", "keys"),
+    [
+        ("/usr/bin/pkaction", "kea.service", []),
+        (None, "kea.service", ["program"]),
+        ("/usr/bin/pkaction", "old.service", ["polkit"]),
+    ],
+)
+def test_units_need_polkitd_and_a_rule_that_lists_them(
+    root: Path, monkeypatch: pytest.MonkeyPatch, pkaction: str | None, listed: str, keys: list[str]
+) -> None:
+    installed = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": listed}])
+    machine.Installer(installed, mock.Mock(return_value="")).install(SITE)
+    monkeypatch.setattr(checks.shutil, "which", lambda *_arguments, **_options: pkaction)
+    services = ServicesConfig((service_from({"name": "DHCP", "unit": "kea.service"}),)).to_json()
+    here = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
+    assert [finding.key for finding in checks._services(here)] == keys
+
+
+def test_an_upgrade_renews_the_peer_file_of_pppd(root: Path) -> None:
+    machine.PPP_PEER.parent.mkdir(parents=True)
+    machine.PPP_PEER.write_text("plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n")
+    machine.Installer(config(), mock.Mock(return_value="")).install(SITE)
+    assert "defaultroute" in machine.PPP_PEER.read_text().split()
+
+
 def test_systemd_understands_the_unit(tmp_path: Path) -> None:
     verify: Callable[..., subprocess.CompletedProcess[str]] = subprocess.run
     text = unit.render(unit.Site("/x.py", ("/bin/true",))).replace("User=hsmx-cluster", "User=root")

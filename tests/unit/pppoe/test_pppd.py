@@ -184,6 +184,40 @@ def fake(directory: Path, script: str) -> str:
     return str(path)
 
 
+@pytest.mark.parametrize("default_route", [True, False])
+@pytest.mark.parametrize("installed", [pppd.PRIVILEGED, pppd.PRIVILEGED[:3]], ids=["current", "of 0.2.0"])
+def test_the_default_route_comes_from_roots_file_if_that_has_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed: tuple[str, ...], default_route: bool
+) -> None:
+    monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
+    pppd.PEER_PATH.write_text("\n".join(installed))
+    connection = Connection.read(row(default_route=default_route))
+    unprivileged = [*pppd.options(connection, False).split(), *pppd.arguments(connection, False, tmp_path / "own")]
+    assert ("defaultroute" in unprivileged) is (default_route and "defaultroute" not in installed)
+    assert ("nodefaultroute" in unprivileged) is not default_route
+    assert ("defaultroute" in pppd.options(connection, True).split()) is default_route
+
+
+@pytest.mark.parametrize(
+    ("version", "installed", "refuses"),
+    [("2.5.3", "noauth", True), ("2.5.2", "noauth", False), ("2.6.0", "defaultroute", False)],
+)
+def test_an_outdated_peer_file_matters_from_pppd_2_5_3_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, installed: str, refuses: bool
+) -> None:
+    monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
+    monkeypatch.setattr(pppd, "_VERSION_TIMEOUT_S", 60.0)
+    pppd.PEER_PATH.write_text(installed)
+    assert pppd.refuses_default_route(fake(tmp_path, f"echo pppd version {version} >&2")) is refuses
+
+
+def test_a_privileged_option_is_named_with_its_remedy() -> None:
+    log = PppdLog()
+    log.take("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
+    assert "defaultroute" in log.fault
+    assert "agent install --pppoe" in log.fault
+
+
 def finish(run: pppd.Pppd) -> None:
     while run.read():
         select.select([run], [], [], 5)

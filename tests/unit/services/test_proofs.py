@@ -72,6 +72,23 @@ def test_a_unit_must_be_loaded_and_have_its_program(
     assert startable.unit_obstacle("x.service", 60.0) == obstacle
 
 
+@pytest.mark.parametrize(
+    ("uid", "state", "allowed"),
+    [(999, "not-found", False), (999, "masked", False), (999, "loaded", True), (0, "masked", True)],
+)
+def test_a_unit_needs_polkitd_unless_the_agent_is_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, uid: int, state: str, allowed: bool
+) -> None:
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text(
+        f"#!/bin/sh\necho LoadState=loaded\n[ \"$4\" != polkit.service ] || echo '\nLoadState={state}'\n"
+    )
+    systemctl.chmod(0o755)
+    monkeypatch.setattr(startable, "SYSTEMCTL", str(systemctl))
+    monkeypatch.setattr(startable.os, "geteuid", lambda: uid)
+    assert ("polkitd" not in startable.unit_obstacle("x.service", 60.0)) is allowed
+
+
 def test_a_service_that_crashed_while_active_is_no_alarm_afterwards(tmp_path: Path) -> None:
     services = FirmwareServices()
     services.configure({"owner": str(tmp_path), "services": [{"name": "x", "run": ["/bin/false"]}]})
