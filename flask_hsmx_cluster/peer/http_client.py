@@ -35,6 +35,14 @@ _IF_STALLED = Sentence(
     "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
     "between them."
 )
+_IF_RELAYED = Sentence(
+    "Check that its agent is running and that its cluster pages are at the same URL as on this gateway."
+)
+_IF_TURNED_AWAY = Sentence(
+    "Check that its web app is running and that its cluster pages are at the same URL as on this gateway. Its web "
+    "server and middleware must accept an IP address as the host name, and must not redirect to HTTPS."
+)
+_TYPE = "application/octet-stream"
 
 
 @dataclass(frozen=True)
@@ -122,7 +130,7 @@ class _Attempts(ExitStack):
             line.connect((route.remote, port))
             self.connected.append(route)
             line.settimeout(_left_s(until))
-            connection.request("POST", path, body, {"Content-Type": "application/octet-stream"})
+            connection.request("POST", path, body, {"Content-Type": _TYPE})
         except (OSError, http.client.HTTPException) as error:
             self._errors[route] = error
             return False
@@ -244,9 +252,7 @@ def _answer(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
         raise PeerUnavailable(
             Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
-            Sentence(
-                "Check that its agent is running and that its cluster pages are at the same URL as on this gateway."
-            ),
+            _IF_RELAYED if response.getheader("Content-Type") == _TYPE else _IF_TURNED_AWAY,
         )
     body = read_body(response, MAX_MESSAGE + 1)
     if len(body) > MAX_MESSAGE:

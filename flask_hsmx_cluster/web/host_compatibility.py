@@ -44,8 +44,6 @@ def exempt_peer(endpoint: str | None, values: dict[str, Any] | None) -> None:
         protection.exempt(view)
     if not is_relay():
         return
-    # Same as Flask-Talisman's decorator. Messages are encrypted, and the agent follows no redirect.
-    vars(view).setdefault("talisman_view_options", {"force_https": False})
     # The agent limits their rate itself. Flask-Limiter keeps a set here; its old versions the one limiter.
     limiters = current_app.extensions.get("limiter", set())
     for limiter in limiters if isinstance(limiters, set) else [limiters]:

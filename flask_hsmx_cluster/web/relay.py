@@ -10,38 +10,55 @@ import base64
 import binascii
 from typing import Any
 
-from flask import Blueprint, Response, current_app, request
+from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
+from flask.blueprints import BlueprintSetupState
 
 from ..control import MAX_MESSAGE
 from ..errors import ClusterError
 from ..extension import state
 from . import host_compatibility
-from .access import relay
+from .access import is_relay, relay
 from .page import http_status
 
 _TYPE = "application/octet-stream"
+#: The key of the WSGI environment that says that the view has run.
+_RELAYED = "hsmx_cluster.relayed"
 
 
 def register(blueprint: Blueprint) -> None:
     """Add the endpoints."""
     blueprint.add_url_rule("/pair", view_func=pair, methods=["POST"])
     blueprint.add_url_rule("/peer", view_func=peer, methods=["POST"])
-    blueprint.app_url_value_preprocessor(_by_address)
+    blueprint.record_once(_connect)
 
 
-def _by_address(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Route the peer's requests although their Host header is an IP address.
+def _connect(setup: BlueprintSetupState) -> None:
+    request_started.connect(_admit_peer, setup.app)
 
-    The address may be missing from TRUSTED_HOSTS. Before Flask 3.1 only SERVER_NAME was answered.
+
+def _admit_peer(app: Flask, **_extra: Any) -> None:
+    """Answer the peer, although it names an IP address as the host and has no login.
+
+    The address may be missing from TRUSTED_HOSTS, or differ from SERVER_NAME. The host may also check it by itself.
     """
-    if request.routing_exception is None or request.method != "POST":
+    if request.method != "POST":
         return
-    for rule in current_app.url_map.iter_rules():
-        if rule.rule == request.path and hasattr(current_app.view_functions.get(rule.endpoint), "hsmx_relay"):
-            request.url_rule, request.view_args, request.routing_exception = rule, {}, None
-            # Flask has chosen whose preprocessors it calls already, and the blueprint's are not among them.
-            host_compatibility.exempt_peer(rule.endpoint, {})
-            host_compatibility.keep_body(rule.endpoint, {})
+    if request.routing_exception is not None:
+        for rule in app.url_map.iter_rules():
+            if rule.rule == request.path and hasattr(app.view_functions.get(rule.endpoint), "hsmx_relay"):
+                request.url_rule = rule
+                request.view_args = {}
+                request.routing_exception = None
+                request.trusted_hosts = None  # or reading request.url would raise
+    if is_relay():
+        after_this_request(_relay_if_turned_away)
+
+
+def _relay_if_turned_away(response: Any) -> Any:
+    """Replace the answer of a ``before_request`` function that kept the request from its view."""
+    if _RELAYED in request.environ:
+        return response
+    return current_app.view_functions[str(request.endpoint)]()
 
 
 @relay("pair")
@@ -57,6 +74,7 @@ def peer() -> Response:
 
 
 def _relayed(verb: str, arguments: dict[str, str]) -> Response:
+    request.environ[_RELAYED] = True
     if request.mimetype != _TYPE:
         return _empty(415)
     if (request.content_length or 0) > MAX_MESSAGE:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from flask import Flask, abort
+from flask import Flask, abort, request
 from flask.cli import FlaskGroup
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import make_url
@@ -50,6 +50,27 @@ def test_configuration(make_app: Any, agent: FakeAgent, config: dict[str, Any]) 
     app = make_app(**config)
     with app.app_context():
         assert agent_config().peer_path == f"{PREFIX}/peer"
+    assert answers_the_peer(app)
+
+
+@pytest.mark.parametrize("config", [{}, {"SERVER_NAME": "firmware.example"}, {"TRUSTED_HOSTS": ["firmware.example"]}])
+@pytest.mark.parametrize("status", [301, 400, 403])
+@pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
+def test_a_host_that_checks_its_name_answers_only_the_peer_by_address(
+    make_app: Any, agent: FakeAgent, config: dict[str, Any], status: int
+) -> None:
+    app = make_app(**config)
+    app.before_request(lambda: None if request.host == "firmware.example" else ("wrong name", status))
+    assert answers_the_peer(app)
+    assert [verb for verb, _arguments in agent.calls] == ["peer"]
+    assert app.test_client().get(f"{PREFIX}/api/status", base_url="http://192.168.254.1").status_code in (status, 400)
+
+
+@pytest.mark.filterwarnings("ignore:Current server name")
+def test_a_host_with_subdomains_and_a_log_answers_the_peer(make_app: Any, agent: FakeAgent) -> None:
+    app = make_app(SERVER_NAME="firmware.example", TRUSTED_HOSTS=["firmware.example"])
+    app.subdomain_matching = True
+    app.after_request(lambda response: app.logger.info(request.url) or response)
     assert answers_the_peer(app)
 
 
