@@ -66,10 +66,12 @@ class ControlClient:
     """Calls the agent's verbs over its Unix socket.
 
     :param path: the socket, normally ``<state directory>/agent.sock``.
+    :param max_timeout_s: shortens the verbs' own timeouts.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, max_timeout_s: float = math.inf) -> None:
         self.path = path
+        self._max_timeout_s = max_timeout_s
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call a verb and return its result.
@@ -78,7 +80,7 @@ class ControlClient:
         :raises NotAllowed: this process may not reach the agent.
         :raises ClusterError: the agent answered with an error.
         """
-        timeout_s = VERBS[verb].timeout_s
+        timeout_s = min(VERBS[verb].timeout_s, self._max_timeout_s)
         named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}  # older agents ignore it
         request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:

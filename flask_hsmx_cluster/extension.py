@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import ip_address
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlsplit
 
@@ -29,6 +30,7 @@ from .replication.coverage import Coverage, cover
 from .replication.declare import Declared, read
 from .replication.host_database import Models, hide_from_alembic, is_postgresql, models, url_of
 from .replication.rules import Declaration, rules_where
+from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
 from .verbs import VERBS
 
@@ -186,6 +188,7 @@ class HSMXCluster:
         self._declarations = dict(scope or {})
         self._hooks: list[Registered] = []
         self._firewall_rules: list[FirewallRules] = []
+        self._roles: dict[Path, RoleCache] = {}
         #: The pages, the REST API and the other gateway's endpoints.
         self.blueprint: Blueprint = create_blueprint()
         if app is not None:
@@ -204,7 +207,7 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        from .web import read_only, sessions
+        from .web import layout, read_only, sessions
 
         if _EXTENSION in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
@@ -238,6 +241,8 @@ class HSMXCluster:
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
+        self._roles[config.control_socket] = RoleCache(config.control_socket)
+        layout.register(app)
         read_only.register(app)
         sessions.register(app)
         hide_from_alembic()
@@ -318,10 +323,25 @@ class HSMXCluster:
         """
         return firewall(peers)
 
+    def role(self) -> Role:
+        """Return ``active``, ``passive``, ``standalone`` (in no cluster) or ``unknown`` (the agent does not answer).
+
+        It never raises, and may be a second old. It needs an app context only if this object serves several gateways.
+        """
+        app_state = current_app.extensions.get(_EXTENSION) if current_app else None
+        if app_state is not None and app_state.config.control_socket in self._roles:
+            return self._roles[app_state.config.control_socket].get()
+        return next(iter(self._roles.values())).get() if len(self._roles) == 1 else "unknown"
+
+    def is_active(self) -> bool:
+        """Return whether :meth:`role` is ``active``."""
+        return self.role() == "active"
+
     def status(self) -> dict[str, Any]:
-        """Return the agent's status of this gateway, for example for a badge in the host's own pages.
+        """Return the agent's whole status. For a badge in the host's own pages, use :meth:`role`.
 
         :raises AgentUnavailable: the agent does not run.
+        :raises RequestRefused: this user has made more than 50 requests a second.
         """
         return state().call("status")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from flask import Response, flash, get_flashed_messages, jsonify, render_template, request
+from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
 from .. import alarms
@@ -20,6 +20,7 @@ from ..text import status as words
 from ..translate import gettext as _
 from . import forms, live
 from .diagram import describe, diagram
+from .layout import render_page
 from .navigation import is_settings_tab, navigation, place
 
 #: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
@@ -96,7 +97,7 @@ def page(template: str, /, **context: Any) -> str:
         "settings_tab": is_settings_tab(),
         "ticking": live.ticking,
     }
-    return render_template(f"hsmx_cluster/{template}.html", **context)
+    return render_page(template, **context)
 
 
 def _moved() -> list[tuple[str, str]]:

@@ -16,7 +16,6 @@ from flask import (
     got_request_exception,
     has_request_context,
     make_response,
-    render_template,
     request,
     request_started,
     url_for,
@@ -30,6 +29,7 @@ from ..extension import state
 from ..replication.migration.config import PAUSED_MESSAGE
 from ..signals import write_refused
 from ..translate import gettext as _
+from .layout import render_page
 from .page import http_status, json_error, wants_json
 
 log = logging.getLogger(__name__)
@@ -207,10 +207,10 @@ def _page(refused: NotActive) -> str:
     context = {"error": refused, "_": _, "stylesheet": _stylesheet()}
     layout = state().config.base_template
     try:
-        return render_template("hsmx_cluster/not_active.html", hsmx_base=layout, **context)
+        return render_page("not_active", hsmx_base=layout, **context)
     except Exception:  # the host's layout may fail in any way, and may itself write
         log.warning("%s cannot be shown around the page of a refused write", layout, exc_info=True)
-        return render_template("hsmx_cluster/not_active.html", hsmx_base="hsmx_cluster/base.html", **context)
+        return render_page("not_active", hsmx_base="hsmx_cluster/base.html", **context)
 
 
 def _stylesheet() -> str:

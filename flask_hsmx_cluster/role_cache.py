@@ -1,0 +1,64 @@
+"""This gateway's role for the host's pages and jobs, which ask often and must not fail with the agent."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from pathlib import Path
+from typing import Literal
+
+from .control import ControlClient
+from .errors import ClusterError
+from .linux.clock import boot_time_s
+
+Role = Literal["active", "passive", "standalone", "unknown"]
+
+log = logging.getLogger(__name__)
+
+MAX_AGE_S = 1.0
+TIMEOUT_S = 2.0
+#: An agent that let a request time out is asked again after this interval, so that it doesn't slow every page, s.
+HUNG_RETRY_INTERVAL_S = 10.0
+#: The agent limits the rate of each user's requests, and other processes may have used it up.
+BUSY = "Too many requests."
+BUSY_RETRY_INTERVAL_S = 0.03
+BUSY_RETRIES = 10
+
+
+class RoleCache:
+    """Asks the agent for the role at most once in :data:`MAX_AGE_S`. Thread-safe.
+
+    :param path: the control socket.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._client = ControlClient(path, max_timeout_s=TIMEOUT_S)
+        self._lock = threading.Lock()
+        self._role: Role = "unknown"
+        self._expires_at = 0.0
+
+    def get(self) -> Role:
+        """Return the role; ``unknown`` if the agent does not answer."""
+        with self._lock:
+            requested_at = boot_time_s()
+            if requested_at >= self._expires_at:
+                self._role = self._fetch()
+                timed_out = self._role == "unknown" and boot_time_s() - requested_at >= TIMEOUT_S
+                self._expires_at = requested_at + (HUNG_RETRY_INTERVAL_S if timed_out else MAX_AGE_S)
+            return self._role
+
+    def _fetch(self) -> Role:
+        for _ in range(BUSY_RETRIES):
+            try:
+                status = self._client.call("status")
+            except ClusterError as error:
+                log.debug("The role is unknown: %s", error.message)
+                if error.message != BUSY:
+                    break
+                time.sleep(BUSY_RETRY_INTERVAL_S)
+                continue
+            role: Role = status["node"]["role"]
+            # A member whose settings are not in force is not alone: the other gateway may be active.
+            return "unknown" if role == "standalone" and status["cluster"] is not None else role
+        return "unknown"

@@ -1,0 +1,60 @@
+"""Renders a page in the host's layout, and keeps the names of the two apart.
+
+Jinja gives a page and its layout one namespace. The layout's imports, macros and variables would hide the page's, and
+the page's would hide those of the host's context processors. Only the blocks ``hsmx_*`` have the page's names, so a
+page defines its macros inside them.
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Callable
+from typing import Any
+
+from flask import Flask, before_render_template, render_template
+from jinja2 import pass_context
+from jinja2.runtime import Context, TemplateReference
+
+#: Names that our templates use only if they are defined. The host must not define them by chance.
+OPTIONAL_NAMES = frozenset(
+    ("checklist", "ending", "first", "heading", "interface_notes", "overtaken", "section", "strip_only", "unmatched")
+)
+
+
+def register(app: Flask) -> None:
+    """Prepare an app for :func:`render_page`."""
+    before_render_template.connect(_add_page_names, app)
+
+
+def render_page(template: str, /, **names: Any) -> str:
+    """Render a template that extends the layout."""
+    return render_template(f"hsmx_cluster/{template}.html", hsmx_names=names)
+
+
+def _add_page_names(app: Flask, context: dict[str, Any], **_extra: Any) -> None:
+    """Add the page's names after the host's context processors have run, and keep the values that they hide."""
+    names = context.get("hsmx_names", {})
+    host_names = ChainMap(context, app.jinja_env.globals)
+    hidden = {name: host_names[name] for name in names if name in host_names}
+    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_isolate)
+
+
+@pass_context
+def _isolate(context: Context) -> Callable[..., TemplateReference]:
+    """Return a function that gives the page's blocks with the page's names. Call this before the layout runs."""
+    page_names = _without_optional(context.get_all()) | context["hsmx_names"] | context.vars
+    context.vars.update(context["hsmx_hidden"])
+
+    @pass_context
+    def blocks(layout: Context) -> TemplateReference:
+        # A host's own version of a page may use the layout's macros.
+        names = _without_optional(layout.get_all()) | page_names
+        isolated = layout.environment.get_template(str(layout.name)).new_context(names, shared=True)
+        isolated.blocks.update(layout.blocks)
+        return TemplateReference(isolated)
+
+    return blocks
+
+
+def _without_optional(names: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in names.items() if name not in OPTIONAL_NAMES}

@@ -1,0 +1,97 @@
+"""The host's layout and our pages keep their own names."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from flask import Flask
+from jinja2 import DictLoader
+
+import flask_hsmx_cluster
+
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+from .scenes import pages, quarantine
+from .test_refusal import host, refused, stands_by
+
+BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
+TEMPLATES = Path(flask_hsmx_cluster.__file__).parent / "web/templates"
+#: Jinja's and Flask's own names, which no layout replaces.
+RESERVED = {"self", "super", "loop", "caller", "true", "false", "none", "True", "False", "None", "request", "url_for"}
+
+
+def app_with(make_app: Any, layout: str, **templates: str) -> Flask:
+    app: Flask = make_app(HSMX_CLUSTER_BASE_TEMPLATE="layout.html", WTF_CSRF_ENABLED=False)
+    app.jinja_loader = DictLoader(
+        {"layout.html": layout, "own.html": "{% macro field() %}own{% endmacro %}"} | templates
+    )
+    return app
+
+
+def names_in_our_templates(app: Flask) -> set[str]:
+    tokens = (token for path in TEMPLATES.rglob("*.html") for token in app.jinja_env.lex(path.read_text()))
+    return {text for _line, kind, text in tokens if kind == "name" and not text.startswith("hsmx")} - RESERVED
+
+
+def visible_pages(app: Flask) -> dict[str, tuple[int, str]]:
+    """Return status and words of each page, without the numbers, which change."""
+    answers = {name: app.test_client().get(path) for name, path in pages(app).items() if "support" not in name}
+    return {
+        name: (answer.status_code, re.sub(r"<[^>]*>|\d", "", answer.text))
+        for name, answer in answers.items()
+        if answer.mimetype == "text/html"
+    }
+
+
+@pytest.mark.slow
+def test_no_name_of_the_layout_changes_a_page(make_app: Any, agent: FakeAgent) -> None:
+    quarantine(agent)
+    plain = app_with(make_app, BLOCKS)
+    imports = "".join(f'{{% import "own.html" as {name} %}}' for name in sorted(names_in_our_templates(plain)))
+    expected = visible_pages(plain)
+    assert len(expected) > 20
+    assert visible_pages(app_with(make_app, imports + BLOCKS)) == expected
+
+
+@pytest.mark.parametrize(
+    "layout",
+    [
+        '{% import "own.html" as forms %}' + BLOCKS,
+        '{% from "own.html" import field as show %}' + BLOCKS,
+        "{% macro status() %}{% endmacro %}" + BLOCKS,
+        "{% set form = 1 %}{% set words = 2 %}" + BLOCKS,
+        "{% with status = 1 %}" + BLOCKS.replace("content", "content scoped") + "{% endwith %}",
+    ],
+)
+def test_a_layout_may_define_names_in_any_way(make_app: Any, formed: FakeAgent, layout: str) -> None:
+    assert "<form" in app_with(make_app, layout).test_client().get(f"{PREFIX}/networks").text
+
+
+def test_the_layout_sees_its_own_names(make_app: Any, formed: FakeAgent) -> None:
+    layout = (
+        '{% import "own.html" as form %}{{ active }} {{ services }} {% block head %}{{ form.field() }}{% endblock %}'
+    )
+    app = app_with(make_app, layout + "{% block content %}{% endblock %}")
+    app.context_processor(lambda: {"active": "network"})
+    app.jinja_env.globals["services"] = "menu"
+    text = app.test_client().get(f"{PREFIX}/").text
+    assert text.split()[:3] == ["network", "menu", "own"]
+    assert "gateway-a is active" in text
+
+
+def test_a_hosts_own_page_may_use_the_layouts_imports(make_app: Any, formed: FakeAgent) -> None:
+    page = """{% extends "hsmx_cluster/_page.html" %}
+    {% block hsmx_content %}{{ widgets.field() }} {{ status.node.name }}{% endblock %}"""
+    app = app_with(make_app, '{% import "own.html" as widgets %}' + BLOCKS, **{"hsmx_cluster/failover.html": page})
+    assert "own gateway-a" in app.test_client().get(f"{PREFIX}/failover").text
+
+
+def test_a_refused_write_is_shown_in_a_layout_with_an_error_macro(make_app: Any, agent: FakeAgent) -> None:
+    stands_by(agent)
+    app = app_with(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
+    text = host(app, refused()).post("/voucher").text
+    assert text.startswith("Hotel")
+    assert "This gateway is passive" in text

@@ -1,0 +1,113 @@
+"""``cluster.role()`` and ``cluster.is_active()``: cheap, and never an exception."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import HSMXCluster, RequestRefused, role_cache
+
+from ..manual.pages import blocks
+from .fake_agent import FakeAgent
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    clock = SimpleNamespace(now=100.0)
+    monkeypatch.setattr(role_cache, "boot_time_s", lambda: clock.now)
+    monkeypatch.setattr(role_cache, "TIMEOUT_S", 120.0)
+    return clock
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, clock: SimpleNamespace) -> HSMXCluster:
+    cluster = HSMXCluster(allow_unprotected=True)
+    add_app(cluster, tmp_path)
+    return cluster
+
+
+def add_app(cluster: HSMXCluster, state_dir: Path) -> Flask:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(state_dir), HSMX_CLUSTER_FIRMWARE_VERSION="5")
+    cluster.init_app(app)
+    return app
+
+
+def spy_on_status(agent: FakeAgent, **behaviour: Any) -> mock.Mock:
+    agent.verb_status = spy = mock.Mock(wraps=agent.verb_status, **behaviour)  # type: ignore[method-assign]
+    return spy
+
+
+def test_the_role_is_cached_for_a_second(cluster: HSMXCluster, formed: FakeAgent, clock: SimpleNamespace) -> None:
+    status = spy_on_status(formed)
+    assert all(cluster.is_active() for _ in range(500))
+    assert status.call_count == 1
+    formed.role = "passive"
+    clock.now += role_cache.MAX_AGE_S
+    assert (cluster.role(), cluster.is_active()) == ("passive", False)
+
+
+def test_without_an_agent_or_an_app_the_role_is_unknown(cluster: HSMXCluster) -> None:
+    assert (cluster.role(), cluster.is_active()) == ("unknown", False)
+    assert HSMXCluster().role() == "unknown"
+
+
+def test_only_a_gateway_in_no_cluster_is_standalone(
+    cluster: HSMXCluster, agent: FakeAgent, clock: SimpleNamespace
+) -> None:
+    assert cluster.role() == "standalone"
+    agent.form()
+    agent.role = "standalone"  # its settings are not in force
+    clock.now += role_cache.MAX_AGE_S
+    assert cluster.role() == "unknown"
+
+
+def test_a_busy_agent_is_asked_again(cluster: HSMXCluster, formed: FakeAgent) -> None:
+    spy_on_status(formed, side_effect=[RequestRefused("Too many requests."), mock.DEFAULT])
+    assert cluster.role() == "active"
+
+
+def test_a_hung_agent_is_left_alone_for_a_while(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(role_cache, "TIMEOUT_S", 0.01)
+    monkeypatch.setattr(role_cache, "MAX_AGE_S", 0.0)
+    monkeypatch.setattr(role_cache, "HUNG_RETRY_INTERVAL_S", 3600.0)
+    with socket.socket(socket.AF_UNIX) as hung:
+        hung.bind(str(socket_path))
+        hung.listen()
+        hung.setblocking(False)
+        roles = role_cache.RoleCache(socket_path)
+        assert [roles.get(), roles.get()] == ["unknown", "unknown"]
+        hung.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            hung.accept()
+
+
+def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, formed: FakeAgent, tmp_path: Path) -> None:
+    here = add_app(cluster, tmp_path)
+    elsewhere = add_app(cluster, tmp_path / "other")
+    with here.app_context():
+        assert cluster.role() == "active"
+    with elsewhere.app_context():
+        assert cluster.role() == "unknown"
+    assert cluster.role() == "unknown"
+
+
+@pytest.mark.parametrize(("role", "runs"), [("standalone", True), ("active", True), ("passive", False)])
+def test_the_manuals_job_runs_where_guests_are_served(
+    cluster: HSMXCluster, agent: FakeAgent, tmp_path: Path, role: str, runs: bool
+) -> None:
+    if role != "standalone":
+        agent.form()
+        agent.role = role
+    (recipe,) = (block for block in blocks("python") if "def on_active_gateway" in block.text)
+    app = add_app(cluster, tmp_path)
+    job = mock.Mock()
+    exec(recipe.text, {"app": app, "cluster": cluster, "delete_expired_vouchers": job})
+    assert app.test_cli_runner().invoke(args=["expire-vouchers"]).exit_code == 0
+    assert job.called is runs
