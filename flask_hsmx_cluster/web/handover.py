@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Callable, Collection, Iterator
 
 from flask import Response, redirect, request, stream_with_context, url_for
 
 from ..errors import ClusterError
 from ..text import status as words
+from ..values import Json
 from .page import Answer, call, page, show_message
-from .port_suggestion import reached_addresses
+from .reached_address import connected_addresses
 
 log = logging.getLogger(__name__)
 
-#: Time for an answer to reach the browser before the address moves, s.
+#: Time for an answer to reach the caller before the address moves, s.
 HEAD_START_S = 0.5
 #: When the waiting page goes on, s.
 NEXT_PAGE_S = 4
@@ -43,19 +43,25 @@ def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = Fal
         if serving is not None and serving["id"] != former and not (of_gateway and status["node"]["id"] == former):
             return redirect(next_page, 303)
         will_move = status["readiness"]["ready"] or "force" in request.form
-        if "watched" not in request.form and will_move and _is_through_virtual_ip(status):
-            return _answer_first(act, status, next_page)
+        if "watched" not in request.form and will_move and moves_with_role(status, connected_addresses()):
+            refresh = {"Refresh": f"{NEXT_PAGE_S}; url={next_page}"}
+            return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), act)
     show_message(act())
     return redirect(next_page, 303)
 
 
-def _is_through_virtual_ip(status: dict[str, Any]) -> bool:
-    reached = set(map(str, reached_addresses()))
-    return any(vip["held"] and words.bare(vip["address"]) in reached for vip in status["virtual_ips"])
+def moves_with_role(status: Json, addresses: Collection[str]) -> bool:
+    """Return whether this gateway loses one of these addresses with its role."""
+    if status["node"]["role"] != "active" or not addresses:
+        return False
+    settings = call("settings")["settings"] or {}
+    entries = [*status["virtual_ips"], *settings.get("networks", ()), *settings.get("aliases", ()), *status["pppoe"]]
+    return any(entry["address"] and words.bare(entry["address"]) in addresses for entry in entries)
 
 
-def _answer_first(act: Callable[[], str], status: dict[str, Any], next_page: str) -> Response:
-    body = page("handover", status=status, next_page=next_page).encode()
+def act_after(response: Response, act: Callable[[], object]) -> Response:
+    """Return a response with the status 202 that carries out an action once it is sent."""
+    body = response.get_data()
 
     def send_then_act() -> Iterator[bytes]:
         yield body
@@ -63,7 +69,6 @@ def _answer_first(act: Callable[[], str], status: dict[str, Any], next_page: str
         try:
             act()
         except ClusterError as error:
-            log.warning("The virtual IP was not moved: %s %s", error.message, error.remedy)
+            log.warning("A request was accepted, but then refused: %s %s", error.message, error.remedy)
 
-    headers = {"Content-Length": str(len(body)), "Refresh": f"{NEXT_PAGE_S}; url={next_page}"}
-    return Response(stream_with_context(send_then_act()), 202, headers, mimetype="text/html")
+    return Response(stream_with_context(send_then_act()), 202, response.headers)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_interface
 from typing import Any
 
 from flask import request
 
 from ..translate import gettext as _
-from ..values import Address, Interface
+from ..values import Interface
+from .reached_address import parse_address, reached_addresses
 
 
 @dataclass(frozen=True)
@@ -39,7 +40,7 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
                         port=name,
                     ),
                 )
-    browser = _address(request.remote_addr or "")
+    browser = parse_address(request.remote_addr or "")
     if browser is None or browser.is_loopback:
         return None
     for name, interface in own:
@@ -53,33 +54,6 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
                 ),
             )
     return None
-
-
-def reached_addresses() -> list[Address]:
-    """Return the addresses that the request was sent to, by its Host header and by its socket."""
-    return [address for address in (_host_address(), _socket_address()) if address]
-
-
-def _host_address() -> Address | None:
-    host = request.host
-    if host.startswith("["):
-        return _address(host[1:].partition("]")[0])
-    return _address(host.partition(":")[0])
-
-
-def _socket_address() -> Address | None:
-    connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
-    try:
-        return _address(connection.getsockname()[0]) if connection is not None else None
-    except (OSError, AttributeError, IndexError, TypeError):
-        return None
-
-
-def _address(text: str) -> Address | None:
-    try:
-        return ip_address(text)
-    except ValueError:
-        return None
 
 
 def _interface(text: str) -> Interface | None:

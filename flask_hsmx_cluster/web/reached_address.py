@@ -1,0 +1,82 @@
+"""The gateway's address to which the present request was sent."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+
+from flask import request
+
+from ..values import Address
+
+#: The kernel's lists of TCP connections.
+TCP_TABLES = (Path("/proc/self/net/tcp"), Path("/proc/self/net/tcp6"))
+_ESTABLISHED = "01"
+
+
+def reached_addresses() -> list[Address]:
+    """Return the addresses that the request was sent to, by its Host header and by its socket."""
+    return [address for address in (_host_address(), _socket_address()) if address]
+
+
+def connected_addresses() -> set[str]:
+    """Return the addresses that the caller needs for its answer, also if it uses a name and a proxy is in front.
+
+    The kernel then knows to which addresses the caller is connected. Its list may be long, so don't ask for each page.
+    """
+    addresses = reached_addresses()
+    if _host_address() is None and (caller := _caller()):
+        addresses += [local for local, remote in _connections() if remote == caller]
+    return {str(address) for address in addresses if not address.is_loopback}
+
+
+def _host_address() -> Address | None:
+    host = request.host
+    if host.startswith("["):
+        return parse_address(host[1:].partition("]")[0])
+    return parse_address(host.partition(":")[0])
+
+
+def _socket_address() -> Address | None:
+    connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
+    try:
+        return parse_address(connection.getsockname()[0]) if connection is not None else None
+    except (OSError, AttributeError, IndexError, TypeError):
+        return None
+
+
+def _caller() -> Address | None:
+    """Return the client's address, from the proxy's header if the app has no ``ProxyFix``."""
+    addresses = map(parse_address, (request.remote_addr or "", *reversed(request.access_route)))
+    return next((address for address in addresses if address and not address.is_loopback), None)
+
+
+def _connections() -> Iterator[tuple[Address, Address]]:
+    """Yield the local and the remote address of each established TCP connection."""
+    for table in TCP_TABLES:
+        with suppress(OSError), table.open() as lines:
+            for line in lines:
+                _number, local, remote, state, *_rest = line.split()
+                if state == _ESTABLISHED:
+                    yield _decode(local), _decode(remote)
+
+
+def _decode(endpoint: str) -> Address:
+    """Return the address of an endpoint, which the kernel prints as 32-bit words in the machine's byte order."""
+    packed = bytes.fromhex(endpoint.partition(":")[0])
+    return _unmap(ip_address(b"".join(struct.pack("=I", *word) for word in struct.iter_unpack(">I", packed))))
+
+
+def parse_address(text: str) -> Address | None:
+    """Return an address; None if the text is none."""
+    try:
+        return _unmap(ip_address(text))
+    except ValueError:
+        return None
+
+
+def _unmap(address: Address) -> Address:
+    return getattr(address, "ipv4_mapped", None) or address

@@ -1,0 +1,112 @@
+"""REST requests that take away the address to which they were sent."""
+
+from __future__ import annotations
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.verbs import VERBS
+from flask_hsmx_cluster.web import handover, reached_address, rest_handover
+
+from .conftest import PREFIX
+from .fake_agent import FakeAgent, Json, cluster_settings, proof, unready
+from .test_api import HEADERS
+
+VIRTUAL_IP = "10.0.0.100"
+
+
+@pytest.fixture(autouse=True)
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handover, "HEAD_START_S", 0)
+    monkeypatch.setattr(rest_handover, "READY_POLL_INTERVAL_S", 0)
+
+
+def changes(agent: FakeAgent) -> list[str]:
+    return [verb for verb, arguments in agent.calls if VERBS[verb].changes and not arguments.get("dry_run")]
+
+
+def send(client: Any, agent: FakeAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any) -> int:
+    """Post a request and return its status. A 202 must be complete before anything changes."""
+    options = {"json": body, "headers": HEADERS, "base_url": f"http://{host}", "buffered": False, **options}
+    with client.post(f"{PREFIX}/api/{path}", **options) as answer:
+        if answer.status_code == 202:
+            first_chunk = next(iter(answer.response))
+            assert json.loads(first_chunk) == {"accepted": True}
+            assert len(first_chunk) == answer.content_length
+            assert changes(agent) == []
+        list(answer.response)
+        return int(answer.status_code)
+
+
+@pytest.mark.parametrize(("path", "body"), [("failover", {}), ("maintenance", {"on": True}), ("leave", {})])
+@pytest.mark.parametrize(("host", "status"), [(VIRTUAL_IP, 202), ("10.0.0.1", 200)])
+def test_a_handover_is_answered_first_only_at_the_virtual_ip(
+    client: Any, formed: FakeAgent, path: str, body: Json, host: str, status: int
+) -> None:
+    assert send(client, formed, path, body, host) == status
+    assert changes(formed) == [path]
+
+
+def test_an_alias_moves_too(client: Any, formed: FakeAgent) -> None:
+    formed.settings = {**cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
+    assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
+
+
+@pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])
+def test_the_agent_answers_what_moves_nothing(client: Any, formed: FakeAgent, body: Json) -> None:
+    assert send(client, formed, "maintenance", body) != 202
+
+
+def test_a_failover_without_a_peer_is_refused(client: Any, agent: FakeAgent) -> None:
+    agent.form(paired=False)
+    assert send(client, agent, "failover", {"force": True}) == 409
+
+
+def test_an_unready_pair_fails_over_only_by_force(
+    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 0)
+    formed.readiness = unready(proof("data", "Data", "failed", "The data is behind."))
+    assert send(client, formed, "failover", {}) == 409
+    assert changes(formed) == []
+    assert send(client, formed, "failover", {"force": True}) == 202
+
+
+def test_a_failover_waits_for_the_proofs(client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 120)
+    ready = formed.verb_status()
+    statuses = [{**ready, "readiness": unready(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
+    monkeypatch.setattr(formed, "verb_status", lambda: statuses.pop() if statuses else ready)
+    assert send(client, formed, "failover", {}) == 202
+    assert statuses == []
+
+
+@pytest.mark.parametrize(("moves", "status"), [({VIRTUAL_IP: "10.0.0.101"}, 202), ({"10.0.0.99": ""}, 200)])
+def test_settings_that_remove_the_address_are_answered_first(
+    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
+) -> None:
+    monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
+    assert send(client, formed, "settings", {"settings": cluster_settings(), "base_revision": 1}) == status
+    assert changes(formed) == ["propose"]
+
+
+@pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
+def test_a_name_behind_a_proxy_is_traced_to_its_address(
+    client: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
+) -> None:
+    def endpoint(address: str) -> str:
+        return f"{socket.htonl(int.from_bytes(socket.inet_aton(address))):08X}:0050"
+
+    (tmp_path / "tcp").write_text(
+        "sl local_address rem_address st\n"
+        f"0: {endpoint(VIRTUAL_IP)} {endpoint('10.0.0.7')} 01 0\n"
+        f"1: {endpoint(VIRTUAL_IP)} {endpoint('10.0.0.8')} 06 0\n"
+        f"2: {endpoint('10.0.0.1')} {endpoint('10.0.0.8')} 01 0\n"
+    )
+    monkeypatch.setattr(reached_address, "TCP_TABLES", (tmp_path / "tcp", tmp_path / "no-ipv6"))
+    headers = {**HEADERS, "X-Forwarded-For": caller}
+    assert send(client, formed, "failover", {}, "gateway.example", headers=headers) == status
