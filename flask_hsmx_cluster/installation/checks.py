@@ -385,7 +385,7 @@ def _services(here: Machine) -> Iterator[Finding]:
     units = [service.unit for service in ServicesConfig.from_json(here.config.services).services if service.unit]
     if not units or _agent_is_root():
         return
-    yield from _program("pkaction", "polkitd", "the agent is not allowed to start units")
+    yield from _program("pkaction", "polkitd", "without polkitd, the agent is not allowed to start units")
     try:
         rule = machine.POLKIT.read_text(errors="replace")
     except FileNotFoundError:
