@@ -24,6 +24,7 @@ from ..sentence import Sentence
 from ..settings import model as settings
 from ..settings import rest_input
 from ..verbs import ADMINISTER, BOOLEAN, CONFIRM_TIME, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
+from . import rest_handover
 from .access import needs
 from .csrf import needs_token
 from .host_compatibility import complete_body
@@ -110,6 +111,8 @@ def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], R
         try:
             arguments = _arguments(verb.arguments)
             ignored_keys = _check_settings(arguments)
+            if accepted := rest_handover.accept(verb.name, arguments, handle):
+                return accepted
             answer = handle(**arguments)
             return jsonify({**answer, "ignored_keys": ignored_keys} if ignored_keys else answer)
         except ClusterError as error:

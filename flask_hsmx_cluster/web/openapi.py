@@ -12,6 +12,7 @@ from flask import Blueprint, Response, jsonify, url_for
 
 from ..verbs import RENEWAL_KIND, Schema, Verb, ref
 from ..version import __version__
+from . import rest_handover
 from .access import needs
 from .api import OPERATIONS
 
@@ -429,6 +430,12 @@ _ERRORS = {
     "502": "The other gateway or the kernel refused.",
     "503": "The agent does not run.",
 }
+_ACCEPTED = {
+    "202": {
+        "description": "Carried out after this answer, because it takes away the address to which it was sent.",
+        "content": {"application/json": {"schema": of(accepted=FLAG)}},
+    }
+}
 _MALFORMED = {"400": "The body, or the query, is not what this path takes."}
 _TOO_LONG = {"413": "The body is far too long, or its length is not stated."}
 
@@ -479,6 +486,7 @@ def _operation(path: str, method: str, verb: Verb) -> dict[str, Any]:
         ],
         "responses": {
             "200": {"description": "Done.", "content": content},
+            **(_ACCEPTED if verb.name in rest_handover.CHECKS else {}),
             **{
                 code: {"description": text, "content": {"application/json": {"schema": ref("Error")}}}
                 for code, text in sorted(errors.items())

@@ -68,7 +68,8 @@ Require the arbiter if a split-brain is worse than an outage, and run three etcd
 1. Install Debian's `etcd-server` where no single cut separates it together with the gateways' links. Don't put it
    behind the LAN switch.
 2. Run it with `--client-cert-auth`, `--trusted-ca-file`, `--auto-compaction-retention=1`, TLS 1.2 or later, and a
-   certificate for its addresses.
+   certificate for its addresses. That certificate needs both key usages, `serverAuth` and `clientAuth`, because etcd's
+   JSON interface connects to etcd as a client.
 3. Use a dedicated certificate authority. Any of its client certificates can write the key, because etcd's JSON
    interface has no certificate roles.
 4. Set the [`HSMX_CLUSTER_ARBITER` keys](configuration.md#keys) on both gateways. Their clocks must be within the
