@@ -23,6 +23,8 @@ from .page import http_status
 _TYPE = "application/octet-stream"
 #: The key of the WSGI environment that says that the view has run.
 _RELAYED = "hsmx_cluster.relayed"
+#: With these statuses the host refuses the sender, not the name. That decision stands.
+_ACCESS_DENIED = (401, 403, 429)
 
 
 def register(blueprint: Blueprint) -> None:
@@ -37,7 +39,7 @@ def _connect(setup: BlueprintSetupState) -> None:
 
 
 def _admit_peer(app: Flask, **_extra: Any) -> None:
-    """Answer the peer, although it names an IP address as the host and has no login.
+    """Answer the peer, although it names an IP address as the host.
 
     The address may be missing from TRUSTED_HOSTS, or differ from SERVER_NAME. The host may also check it by itself.
     """
@@ -55,8 +57,8 @@ def _admit_peer(app: Flask, **_extra: Any) -> None:
 
 
 def _relay_if_turned_away(response: Any) -> Any:
-    """Replace the answer of a ``before_request`` function that kept the request from its view."""
-    if _RELAYED in request.environ:
+    """Replace the redirect or error with which a ``before_request`` function kept the request from its view."""
+    if _RELAYED in request.environ or response.status_code in _ACCESS_DENIED:
         return response
     return current_app.view_functions[str(request.endpoint)]()
 

@@ -54,7 +54,7 @@ def test_configuration(make_app: Any, agent: FakeAgent, config: dict[str, Any]) 
 
 
 @pytest.mark.parametrize("config", [{}, {"SERVER_NAME": "firmware.example"}, {"TRUSTED_HOSTS": ["firmware.example"]}])
-@pytest.mark.parametrize("status", [301, 400, 403])
+@pytest.mark.parametrize("status", [301, 400, 421])
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
 def test_a_host_that_checks_its_name_answers_only_the_peer_by_address(
     make_app: Any, agent: FakeAgent, config: dict[str, Any], status: int
@@ -64,6 +64,14 @@ def test_a_host_that_checks_its_name_answers_only_the_peer_by_address(
     assert answers_the_peer(app)
     assert [verb for verb, _arguments in agent.calls] == ["peer"]
     assert app.test_client().get(f"{PREFIX}/api/status", base_url="http://192.168.254.1").status_code in (status, 400)
+
+
+@pytest.mark.parametrize("status", [401, 403, 429])
+def test_a_host_may_deny_access_to_the_relay(make_app: Any, agent: FakeAgent, status: int) -> None:
+    app = make_app()
+    app.before_request(lambda: ("not from there", status))
+    assert not answers_the_peer(app)
+    assert agent.calls == []
 
 
 @pytest.mark.filterwarnings("ignore:Current server name")
