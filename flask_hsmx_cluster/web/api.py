@@ -1,8 +1,7 @@
 """The REST API: the agent's verbs as JSON, under the same permissions as the pages.
 
 A request that changes something must be JSON and carry the header ``X-HSMX-Cluster`` (any value) or a CSRF
-token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight. A host that
-switches tokens off is spared both, except for a request from another site.
+token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight.
 """
 
 from __future__ import annotations
@@ -26,7 +25,6 @@ from ..settings import rest_input
 from ..verbs import ADMINISTER, BOOLEAN, CONFIRM_TIME, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
 from . import rest_handover
 from .access import needs
-from .csrf import needs_token
 from .host_compatibility import complete_body
 from .page import call, json_error
 
@@ -136,7 +134,7 @@ class _Malformed(RequestRefused):
 def _passes_csrf_check() -> bool:
     if not request.is_json:
         return False
-    if "X-HSMX-Cluster" in request.headers or not needs_token():
+    if "X-HSMX-Cluster" in request.headers:
         return True
     if not current_app.secret_key:  # no session, so no token
         return False

@@ -1,4 +1,4 @@
-"""Decides whether a request needs a CSRF token, for forms and REST alike."""
+"""Decides whether a form's post needs a CSRF token."""
 
 from __future__ import annotations
 

@@ -111,9 +111,6 @@ def test_without_tokens_only_a_post_from_another_site_is_refused(
     make_app: Any, formed: FakeAgent, testing: bool, headers: dict[str, str], taken: bool
 ) -> None:
     client = make_app(TESTING=testing, WTF_CSRF_ENABLED=False).test_client()
-    assert client.post(PREFIX + "/api/maintenance", json={"on": False}, headers=headers).status_code == (
-        200 if taken else 403
-    )
     assert client.post(PREFIX + "/failover", headers=headers).status_code == (303 if taken else 409)
     assert (("failover", {}) in formed.calls) == taken
 

@@ -101,7 +101,7 @@ def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, confi
 def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
-    assert client.post(f"{PREFIX}/api/failover", json={}, headers={"Origin": "null"}).status_code == 403
+    assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
     assert not formed.calls and post(client, "failover").status_code == 200
 
 

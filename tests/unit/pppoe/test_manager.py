@@ -175,7 +175,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 @pytest.fixture
 def passive(side: PPPoEManager, around: Surroundings, clock: SimpleNamespace) -> PPPoEManager:
     around.active = False
-    around.connections = [SimpleNamespace(port="lo", enabled=True)]
+    around.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
     around.reply = {"active": True, "sessions": [SESSION]}
     return side
 
