@@ -229,6 +229,8 @@ class AgentAPI(AgentStatus, DataVerbs):
         """Fail over as a step of leaving or of a rehearsal, which have their own checks."""
         self._demand_same_settings()
         self._renewal.demand_safe()
+        if self._migrations:
+            self._migrations.require_complete()
         self._warm_up()
         return self._request("failover")
 

@@ -13,6 +13,7 @@ import os
 import re
 import signal
 import socket
+import stat
 import struct
 import subprocess
 from dataclasses import dataclass
@@ -110,10 +111,22 @@ def arguments(connection: Connection, privileged: bool, options_file: Path) -> l
 def refuses_default_route(program: str) -> bool:
     """Return whether pppd wants ``defaultroute`` from the peer file, which lacks it."""
     try:
-        modified_at = os.stat(program).st_mtime
-        return PEER_PATH.exists() and not _peer_file_sets_route() and _version(program, modified_at) >= _STRICT_VERSION
+        path = Path(program).resolve()
+        if not PEER_PATH.exists() or _peer_file_sets_route() or not _is_safe_to_run(path):
+            return False
+        return _version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
     except (OSError, subprocess.SubprocessError):
         return False
+
+
+def _is_safe_to_run(path: Path) -> bool:
+    """Return whether no other user could have put the program there. Root's ``check`` has its name from the agent."""
+    for part in (path, *path.parents):
+        entry = part.stat()
+        is_open = entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not (part.is_dir() and entry.st_mode & stat.S_ISVTX)
+        if is_open or entry.st_uid not in (0, os.geteuid()):
+            return False
+    return True
 
 
 def _peer_file_sets_route() -> bool:

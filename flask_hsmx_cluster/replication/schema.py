@@ -181,6 +181,8 @@ BEGIN
         PERFORM pg_catalog.set_config('hsmx_cluster.asked', 'yes', false);
         IF hsmx_cluster.migrating() THEN
             RETURN NOT hsmx_cluster.has_received(hsmx_cluster.revision());
+        ELSIF hsmx_cluster.is_paused() THEN
+            RETURN false;
         END IF;
     END IF;
     RETURN hsmx_cluster.leased();

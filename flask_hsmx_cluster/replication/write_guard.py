@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from sqlalchemy import Connection, Engine, text
@@ -23,5 +24,19 @@ def may_write(bind: Any) -> bool:
         return not bind.scalar(_INSTALLED) or bool(bind.scalar(_WRITABLE))
     if not isinstance(bind, Engine):
         return may_write(bind.get_bind())
+    migration = _migration_connection()
+    if migration is not None and migration.engine.url == bind.url:
+        return may_write(migration)  # the checks of a migration by hand must see that its step has asked
     with bind.connect() as connection:  # its own, so that the caller's session is not left in a transaction
         return may_write(connection)
+
+
+def _migration_connection() -> Connection | None:
+    """Return the connection of the Alembic migration that is running, if one is."""
+    if "alembic.op" not in sys.modules:
+        return None
+    try:
+        connection: Connection | None = sys.modules["alembic.op"].get_bind()
+    except (NameError, AttributeError):  # how Alembic says that none is running
+        return None
+    return connection

@@ -68,6 +68,7 @@ def test_the_command_migrates_every_row_once_and_keeps_local_columns(form: Form)
             for gateway, refusal in ((a, "while the other gateway migrates"), (b, "not the active one")):
                 with pytest.raises(psycopg.errors.ReadOnlySqlTransaction, match=refusal):
                     gateway.sql("INSERT INTO log VALUES (1)")
+                assert gateway.sql("SELECT hsmx_cluster.writable()") == [(False,)]
 
     with pytest.raises(RequestRefused, match="The passive gateway is migrated first"):
         a.migrate(history)
@@ -177,6 +178,15 @@ def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gate
         assert gateways.settle() == "" or gateway is a
         gateway.migrate_by_hand(history)
     assert a.sql("SELECT email FROM guest") == b.sql("SELECT email FROM guest") == [("ann@example.com",)]
+
+
+@pytest.mark.thorough
+def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) -> None:
+    copy = f"""from flask_hsmx_cluster import may_write
+    if may_write(op.get_bind().engine): {sql("UPDATE guest SET email = mail")}"""
+    gateways, history = form(sql("ALTER TABLE guest ADD email text"), copy, sql("ALTER TABLE guest DROP mail"))
+    with pytest.raises(DBAPIError, match="it drops shared data"):
+        gateways.b.migrate_by_hand(history)
 
 
 @pytest.mark.thorough

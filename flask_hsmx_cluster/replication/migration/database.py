@@ -46,9 +46,7 @@ CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
 # Dropping it would wait for every reader, such as a backup.
 _RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
 _PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
-    EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed),
-    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass
-            AND tgname = 'paused' AND tgenabled <> 'D')"""
+    EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed), hsmx_cluster.is_paused()"""
 _BEGIN: Final = b"""INSERT INTO hsmx_cluster.migration (ticket, mode, revision, term)
 SELECT %s, %s, hsmx_cluster.revision(), CASE WHEN %s THEN term END FROM hsmx_cluster.node"""
 _OUTCOME: Final = b"""SELECT mode, revision, CASE node.term WHEN migration.term THEN node.term END

@@ -43,12 +43,15 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.passive_steps (
 -- Tables that a step has filled under may_write(), or from what it dropped. They are shared until declared.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.new_table (relation regclass PRIMARY KEY);
 
+-- They are read with a superuser's rights. The planner would evaluate the expressions of an index or of statistics.
 CREATE OR REPLACE FUNCTION hsmx_cluster.version_tables() RETURNS SETOF regclass
 BEGIN ATOMIC
     SELECT c.oid::regclass FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = 1
     WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.relnatts = 1 AND a.attname = 'version_num'
         AND a.atttypid IN ('varchar'::regtype, 'text'::regtype)
-        AND c.relnamespace::regnamespace::text !~ '^hsmx_cluster';
+        AND c.relnamespace::regnamespace::text !~ '^hsmx_cluster'
+        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
+        AND NOT EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid);
 END;
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.revision() RETURNS text {_DEFINER} AS $$
@@ -154,6 +157,10 @@ BEGIN
         USING ERRCODE = 'read_only_sql_transaction', HINT = 'Try again in a moment.';
 END
 $$;
+
+CREATE OR REPLACE FUNCTION hsmx_cluster.is_paused() RETURNS boolean
+RETURN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('hsmx_cluster.commit_check')
+               AND tgname = 'paused' AND tgenabled <> 'D');
 
 -- The replicated columns of the tables that are being altered.
 CREATE OR REPLACE FUNCTION hsmx_cluster.altered_columns() RETURNS TABLE (relation regclass, number int2, name name)
@@ -297,6 +304,9 @@ DECLARE
     present text := hsmx_cluster.revision();
     former text := current_setting('hsmx_cluster.revision', true);
 BEGIN
+    IF (SELECT prosrc !~ 'hsmx_cluster.asked' FROM pg_proc WHERE oid = 'hsmx_cluster.writable()'::regprocedure) THEN
+        RETURN NULL;  -- an older version is back, and does not tell what a step has done
+    END IF;
     IF TG_WHEN = 'BEFORE' OR former = present THEN
         PERFORM set_config('hsmx_cluster.revision', present, true);
         RETURN NULL;

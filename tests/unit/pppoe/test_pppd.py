@@ -211,6 +211,17 @@ def test_an_outdated_peer_file_matters_from_pppd_2_5_3_on(
     assert pppd.refuses_default_route(fake(tmp_path, f"echo pppd version {version} >&2")) is refuses
 
 
+def test_a_program_that_others_can_write_is_not_asked_for_its_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
+    pppd.PEER_PATH.write_text("noauth")
+    program = fake(tmp_path, f"touch {tmp_path}/ran")
+    Path(program).chmod(0o777)
+    assert not pppd.refuses_default_route(program)
+    assert not (tmp_path / "ran").exists()
+
+
 def test_a_privileged_option_is_named_with_its_remedy() -> None:
     log = PppdLog()
     log.take("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
