@@ -49,6 +49,8 @@ class Replicator(Database):
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb in ("survey", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
+        if verb.startswith("migration_"):
+            return {"mode": "in_place", "changed": False, "revision": ""}
         self._data_admin.asked.clear()
         seen = super().ask(verb) if verb == "look" else {}
         return {**seen, **self._data_admin.ask(verb, timeout_s, **arguments)}
