@@ -30,6 +30,7 @@ FirmwareVersion = str | Callable[[], str]
 _SOCKET_PATH_MAX = 107
 
 _LOG_LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
+DEFAULT_STATE_DIR = "/var/lib/hsmx-cluster"
 _PREFIX = "HSMX_CLUSTER_"
 #: Variables that the agent sets for its child processes. An app may copy its environment into its configuration.
 _AGENT_VARIABLES = {_PREFIX + name for name in ("STEP", "ROLE", "REASON", "TERM", "RUNS_FOR", "HOOKS_FD", "CONFIG_FD")}
@@ -269,7 +270,7 @@ def _path(values: Mapping[str, Any], key: str, default: str) -> Path:
 
 
 def _directory(values: Mapping[str, Any]) -> Path:
-    return _path(values, ConfigVars.STATE_DIR, "/var/lib/hsmx-cluster")
+    return _path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
 
 
 def _socket(values: Mapping[str, Any], state_dir: Path) -> Path:

@@ -12,6 +12,8 @@ from .values import Json, between
 State = Literal["proven", "failed", "unknown"]
 #: An observation counts for this long, unless its part states another age, s.
 MAX_AGE_S = 30.0
+#: A failover on request waits this long for the proofs, s.
+READY_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True)

@@ -221,18 +221,20 @@ class AgentAPI(AgentStatus, DataVerbs):
         if not force:
             if self._files and not self._files.await_delivery():
                 self._readiness.require_ready(force)
-            if self._migrations:
-                self._migrations.require_complete()
-            self._warm_up()
+            self._prepare_data()
 
     def _hand_over(self) -> dict[str, Any]:
         """Fail over as a step of leaving or of a rehearsal, which have their own checks."""
         self._demand_same_settings()
         self._renewal.demand_safe()
+        self._prepare_data()
+        return self._request("failover")
+
+    def _prepare_data(self) -> None:
+        """Refuse if the peer lacks migrated rows, then warm the handover up."""
         if self._migrations:
             self._migrations.require_complete()
         self._warm_up()
-        return self._request("failover")
 
     def _request(self, action: str, **arguments: Any) -> dict[str, Any]:
         """Ask the heartbeat loop to act. The events that it records for this get the user's name."""

@@ -12,7 +12,7 @@ from ..errors import ClusterError, RequestRefused
 from ..heartbeat.proofs import PEER, ROLES
 from ..linux.clock import boot_time_s
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
-from ..readiness import Evidence, Proof, Readiness
+from ..readiness import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..sentence import Sentence, joined
 from ..values import Json, between, max_length, read
 from .cluster import Cluster
@@ -30,9 +30,7 @@ UNREADY_REFRESH_AGE_S = 0.25
 #: An older report of the other gateway proves nothing, s. One request may be lost.
 MAX_REPORT_AGE_S = 40.0
 ASK_TIMEOUT_S = 3.0
-#: A failover on request waits this long for the proofs, s.
-READY_TIMEOUT_S = 5.0
-#: It waits only for the next heartbeat if the roles forbid it, s.
+#: A failover on request waits only for the next heartbeat if the roles forbid it, s.
 ROLES_TIMEOUT_S = 1.0
 MAX_PROOFS = 2000
 

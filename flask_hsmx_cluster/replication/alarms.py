@@ -21,6 +21,7 @@ from .stream_health import StreamHealth
 #: Timeout of the replicator's checks, which also query the peer's database, s.
 CHECK_TIMEOUT_S = 20.0
 POLL_S = 0.1
+MAX_SENT_ALARMS = 8
 #: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
 FOLLOW_ALARM_S = 5.0
 #: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
@@ -207,9 +208,8 @@ class DataChecks:
 
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
-        return [alarm.as_dict() for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))][
-            :8
-        ]
+        alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
+        return [alarm.as_dict() for alarm in alarms[:MAX_SENT_ALARMS]]
 
     def forget(self) -> None:
         """This gateway has left its cluster."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..agent.config import AgentConfig
+from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..errors import ConfigError, cause_of
 from ..installation import unit
 from ..linux import file_io
@@ -20,7 +21,6 @@ log = logging.getLogger(__name__)
 LAST_GOOD = "last-good-config.json"
 #: The configuration that an agent has just loaded, and leaves to its successor.
 NEXT = "next-config.json"
-DEFAULT_STATE_DIR = "/var/lib/hsmx-cluster"
 MAX_FILE_BYTES = 16 * 1024 * 1024
 
 
@@ -47,7 +47,7 @@ class AppConfig(JsonConfig):
 
 def find_state_dir() -> Path:
     """Return the state directory without asking the app: from the environment, from the unit, or the default."""
-    if named := os.environ.get("HSMX_CLUSTER_STATE_DIR"):
+    if named := os.environ.get(ConfigVars.STATE_DIR):
         return Path(named)
     with suppress(OSError):
         return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)

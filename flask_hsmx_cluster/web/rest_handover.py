@@ -13,6 +13,7 @@ from flask import Response, jsonify
 
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
+from ..readiness import READY_TIMEOUT_S
 from ..sentence import Sentence, joined
 from ..settings import differences
 from ..values import Json
@@ -21,8 +22,6 @@ from .handover import act_after, moves_with_role
 from .page import call
 from .reached_address import connected_addresses
 
-#: How long a failover waits for the pair to be ready, as the agent does, s.
-READY_TIMEOUT_S = 5.0
 READY_POLL_INTERVAL_S = 0.25
 
 
