@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     )
     from .extension import HSMXCluster
     from .hooks import RoleChange
+    from .replication.may_write import may_write
     from .replication.rules import Local, Shared
-    from .replication.write_guard import may_write
     from .signals import failover_requested, joined, left, settings_saved
 
 __all__ = [
@@ -56,7 +56,7 @@ __all__ = [
 ]
 
 _HOME = (
-    {"HSMXCluster": ".extension", "RoleChange": ".hooks", "may_write": ".replication.write_guard"}
+    {"HSMXCluster": ".extension", "RoleChange": ".hooks", "may_write": ".replication.may_write"}
     | dict.fromkeys(("failover_requested", "joined", "left", "settings_saved"), ".signals")
     | dict.fromkeys(("Local", "Shared"), ".replication.rules")
 )

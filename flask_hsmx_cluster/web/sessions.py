@@ -18,7 +18,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from werkzeug.local import LocalProxy
 
 from ..extension import state
-from ..replication.write_guard import may_write
+from ..replication.may_write import may_write
 from .read_only import is_refusal
 
 if TYPE_CHECKING:
