@@ -58,7 +58,11 @@ def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
 
 
 def test_a_command_that_fails_in_a_unit_says_so_as_an_error() -> None:
-    code = "from flask_hsmx_cluster.cli import base; base.complain(base.ConfigError('It is wrong.', 'Correct it.'))"
+    code = """
+from flask_hsmx_cluster import errors
+from flask_hsmx_cluster.cli import base
+base.complain(errors.ConfigError("It is wrong.", "Correct it."))
+"""
     assert said(to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
     assert said(to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
 

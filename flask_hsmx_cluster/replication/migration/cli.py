@@ -48,7 +48,7 @@ _ANNOUNCEMENTS: Final = {
 @click.option("--in-place", is_flag=True, help="Migrate the active gateway, because the other one cannot take over.")
 @click.argument("program", nargs=-1, required=True)
 def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str], as_json: bool) -> None:
-    """Apply a firmware's migrations to a running pair.
+    """Apply a firmware's migrations to the pair.
 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
