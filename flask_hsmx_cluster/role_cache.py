@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Literal
 
 from .control import ControlClient
-from .errors import ClusterError
+from .errors import ClusterError, RequestRefused
 from .linux.clock import boot_time_s
 
 Role = Literal["active", "passive", "standalone", "unknown"]
@@ -21,7 +21,6 @@ TIMEOUT_S = 2.0
 #: An agent that let a request time out is asked again after this interval, so that it doesn't slow every page, s.
 HUNG_RETRY_INTERVAL_S = 10.0
 #: The agent limits the rate of each user's requests, and other processes may have used it up.
-BUSY = "Too many requests."
 BUSY_RETRY_INTERVAL_S = 0.03
 BUSY_RETRIES = 10
 
@@ -52,12 +51,12 @@ class RoleCache:
         for _ in range(BUSY_RETRIES):
             try:
                 status = self._client.call("status")
-            except ClusterError as error:
-                log.debug("The role is unknown: %s", error.message)
-                if error.message != BUSY:
-                    break
+            except RequestRefused:  # only a busy agent refuses its status
                 time.sleep(BUSY_RETRY_INTERVAL_S)
                 continue
+            except ClusterError as error:
+                log.debug("The role is unknown: %s", error.message)
+                break
             role: Role = status["node"]["role"]
             # A member whose settings are not in force is not alone: the other gateway may be active.
             return "unknown" if role == "standalone" and status["cluster"] is not None else role

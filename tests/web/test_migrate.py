@@ -91,6 +91,12 @@ def test_only_a_leading_gateway_that_has_changed_takes_over(app: Flask, steps: A
     assert steps.calls == ["begin", "close", "publish", "end"]
 
 
+@pytest.mark.parametrize(("mode", "summary"), [("lead", "migrated and active"), ("in_place", "but it is not active")])
+def test_the_summary_names_the_role_that_the_agent_reports(app: Flask, steps: Agent, mode: str, summary: str) -> None:
+    steps.mode = mode
+    assert summary in migrate(app, "true").output
+
+
 @pytest.mark.parametrize(("changed", "remedy"), [(False, "was not changed"), (True, "--in-place")])
 def test_a_failed_program_ends_the_migration_and_names_the_next_step(
     app: Flask, steps: Agent, changed: bool, remedy: str

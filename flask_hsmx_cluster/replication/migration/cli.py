@@ -261,4 +261,6 @@ def _summary(outcome: Json) -> str:
         return "Nothing to migrate."
     if outcome["mode"] == "follow":
         return "This gateway is migrated, and replicates again."
+    if not outcome["active"]:
+        return "This gateway is migrated, but it is not active. `hsmx-cluster status` shows what to do next."
     return "This gateway is migrated and active. If there is another gateway, run the command there too."
