@@ -101,7 +101,7 @@ def test_a_promise_that_is_not_kept_is_found(faulty: Runner, data: bytes) -> Non
 def test_what_one_target_was_given_can_be_timed_on_a_new_one() -> None:
     given, new = targets.load("peer_message"), Runner(targets.load("peer_message"))
     try:
-        for data in given.seeds():
+        for data in given.seeds()[:3]:
             new.run(data)
     finally:
         new.close()

@@ -350,6 +350,7 @@ def test_what_somebody_adds_on_the_passive_is_removed(lab: Lab) -> None:
 # Heartbeats ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
     """100,000 from the peer's own address and port: nothing but signature and counter keeps them out.
 

@@ -188,6 +188,7 @@ def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, ac
     assert nothing_lost(writers, lab) is active
 
 
+@pytest.mark.thorough
 def test_a_database_that_was_put_back_to_an_earlier_state(lab: Lab, active: Gateway) -> None:
     """A restored snapshot lacks the writes that both have confirmed since, and must not serve (``back_in_time``)."""
     restored, other = lab.other(active), active

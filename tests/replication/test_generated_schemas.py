@@ -1,6 +1,6 @@
 """Generated schemas go through a pair's life: form, write, part, write on both, join again in each way, compare.
 
-``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first eight are marked "thorough".
+``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first four are marked "thorough".
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def make_again(both: Hosted, active: Gateway) -> int:
     return made
 
 
-@pytest.mark.parametrize("seed", thorough_after(8, SEEDS))
+@pytest.mark.parametrize("seed", thorough_after(4, SEEDS))
 def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
     schema = Schema(seed)
     for server in (pair.a, pair.b):

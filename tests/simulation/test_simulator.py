@@ -27,7 +27,7 @@ CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
 SEEDS, MINUTES = range(1, 41), 10.0
 
 
-@pytest.mark.parametrize("seed", thorough_after(4, SEEDS))
+@pytest.mark.parametrize("seed", thorough_after(2, SEEDS))
 def test_nothing_breaks(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
     assert case.faults is not None and len(case.faults) >= MINUTES
@@ -61,7 +61,7 @@ def test_what_once_broke_holds(path: Path) -> None:
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
 def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
     case = Case.of_seed(seed, 3.0, 100)
     first, second = run(case), run(case)
@@ -69,7 +69,7 @@ def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
     assert first.digest != run(Case.of_seed(seed + 1, 3.0, 100)).digest
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
 def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
     case = Case.of_seed(seed, 3.0, 100).drawn()
     assert case.faults is not None

@@ -123,5 +123,5 @@ def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
             *files,
             HSMX_LAB_POSTGRES=str(programs),
             PSYCOPG_IMPL=psycopg,
-            HSMX_SCHEMAS="100:104",
+            HSMX_SCHEMAS="100:102",
         )

@@ -19,6 +19,8 @@ from flask_hsmx_cluster.verbs import VERBS
 from .fake_agent import FakeAgent
 
 PREFIX = "/network/cluster"
+#: The default status of a redirect, which Flask 3.2 changes from 302 to 303.
+REDIRECT = Flask(__name__).redirect("/").status_code
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from flask_wtf import CSRFProtect
 
 from flask_hsmx_cluster.web.access import MAX_FORM
 
-from .conftest import PREFIX
+from .conftest import PREFIX, REDIRECT
 from .fake_agent import FakeAgent
 
 PUBLIC = {"/pair", "/peer"}
@@ -66,7 +66,7 @@ def test_the_host_may_redirect_to_its_login(make_app: Any, formed: FakeAgent) ->
         abort(redirect("/login"))
 
     answer = make_app(permission=permission).test_client().get(PREFIX + "/")
-    assert (answer.status_code, answer.location) == (302, "/login")
+    assert (answer.status_code, answer.location) == (REDIRECT, "/login")
 
 
 ACTIONS = ["/failover", "/maintenance", "/leave", "/pairing-code", "/conflict"]

@@ -17,6 +17,8 @@ from sample_app.firmware import create_app, network
 from sample_app.firmware.models import db
 from sample_app.firmware.navigation import NAVIGATION
 
+from .conftest import REDIRECT
+
 PAGES = [item.path for _, items in NAVIGATION for item in items]
 OWN_PAGES = [path for path in PAGES if path != "/network/cluster/"]
 
@@ -47,7 +49,7 @@ def firmware(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flask]
 
 def log_in(app: Flask, user: str) -> FlaskClient:
     client = app.test_client()
-    assert client.post("/login", data={"user": user, "password": user}).status_code == 302
+    assert client.post("/login", data={"user": user, "password": user}).status_code == REDIRECT
     return client
 
 
@@ -91,7 +93,7 @@ def test_the_extensions_page_wears_the_firmwares_layout(admin: FlaskClient) -> N
 @pytest.mark.parametrize("path", PAGES)
 def test_a_stranger_is_sent_to_the_login_page(firmware: Flask, path: str) -> None:
     answer = firmware.test_client().get(path)
-    assert answer.status_code == 302
+    assert answer.status_code == REDIRECT
     assert answer.location.startswith("/login?next=")
 
 

@@ -15,6 +15,7 @@ from sample_app.firmware import create_app
 from sample_app.firmware.models import db
 
 from ..etcd import Authority
+from .conftest import REDIRECT
 from .test_firmware import log_in
 
 PAGE = "/system/certificates"
@@ -51,7 +52,7 @@ def test_a_certificate_is_made_and_waits_for_the_reboot(client: FlaskClient, tmp
 def test_only_a_certificate_with_its_own_key_is_installed(client: FlaskClient, tmp_path: Path) -> None:
     one, other = https.make(["one.example"], 30).decode(), https.make(["other.example"], 30).decode()
     end = "-----END CERTIFICATE-----\n"
-    assert client.post(f"{PAGE}/upload", data={"pem": one}).status_code == 302
+    assert client.post(f"{PAGE}/upload", data={"pem": one}).status_code == REDIRECT
     before = (tmp_path / https.INSTALLED).read_bytes()
     for pem, words in (
         ("nonsense", "There is no certificate in it"),
@@ -66,7 +67,7 @@ def test_only_a_certificate_with_its_own_key_is_installed(client: FlaskClient, t
 
 def test_a_certificate_without_alternative_names_is_installed(client: FlaskClient, tmp_path: Path) -> None:
     pem = "".join(path.read_text() for path in Authority(tmp_path).certify("old.example"))
-    assert client.post(f"{PAGE}/upload", data={"pem": pem}).status_code == 302
+    assert client.post(f"{PAGE}/upload", data={"pem": pem}).status_code == REDIRECT
     installed = https.shown(tmp_path, https.INSTALLED)
     assert installed is not None and (installed.subject, installed.names) == ("CN=old.example", ())
 

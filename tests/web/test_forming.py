@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
 
-from .conftest import PREFIX
+from .conftest import PREFIX, REDIRECT
 from .fake_agent import CODE, OWN_ID, FakeAgent, cluster_settings
 from .test_settings_page import GOOD, messages, value
 
@@ -53,9 +53,9 @@ def test_create(client: Any, agent: FakeAgent) -> None:
 
 
 def test_create_again_leads_to_the_cluster(client: Any, formed: FakeAgent) -> None:
-    assert client.post(PREFIX + "/create", data=NEW).status_code == 302
-    assert client.get(PREFIX + "/create").status_code == 302
-    assert client.get(PREFIX + "/join").status_code == 302
+    assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
+    assert client.get(PREFIX + "/create").status_code == REDIRECT
+    assert client.get(PREFIX + "/join").status_code == REDIRECT
 
 
 def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:

@@ -10,7 +10,7 @@ from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.errors import Finding, RequestRefused
 
-from .conftest import PREFIX
+from .conftest import PREFIX, REDIRECT
 from .fake_agent import FakeAgent
 
 PAGE = f"{PREFIX}/networks"
@@ -236,10 +236,10 @@ def test_a_request_from_elsewhere_adds_nothing(make_app: Any, formed: FakeAgent)
 
 
 def test_other_kinds_and_no_cluster(client: FlaskClient, agent: FakeAgent) -> None:
-    assert client.get(PAGE).status_code == 302
-    assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == 302
+    assert client.get(PAGE).status_code == REDIRECT
+    assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == REDIRECT
     agent.form()
-    assert add(client, "voucher", address="10.0.0.7").status_code == 302
+    assert add(client, "voucher", address="10.0.0.7").status_code == REDIRECT
 
 
 def change(client: FlaskClient, kind: str, entry: str, revision: int = 1, **typed: str) -> Any:

@@ -16,7 +16,7 @@ from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.text import status as words
 from flask_hsmx_cluster.web.diagram import diagram
 
-from .conftest import PREFIX
+from .conftest import PREFIX, REDIRECT
 from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
 
 GOOD = {
@@ -330,7 +330,7 @@ def test_check_without_saving(client: Any, formed: FakeAgent) -> None:
 def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
-    assert answer.status_code == 302 and answer.location.endswith("/leave")
+    assert answer.status_code == REDIRECT and answer.location.endswith("/leave")
     assert formed.settings is not None
 
 
@@ -490,7 +490,7 @@ def test_conflict(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/conflict", data={"keep": "both"}).status_code == 409
     assert client.post(PREFIX + "/conflict", data={"keep": "theirs"}).status_code == 303
     assert formed.settings == theirs
-    assert client.get(PREFIX + "/conflict").status_code == 302
+    assert client.get(PREFIX + "/conflict").status_code == REDIRECT
 
 
 @pytest.mark.parametrize("mine", [True, False])
