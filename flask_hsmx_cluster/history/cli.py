@@ -23,7 +23,7 @@ from .config import INCIDENT_ID, SPANS
 #: Polling interval for events, s.
 WATCH_INTERVAL_S = 2.0
 _span = click.option(
-    "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="24 hours, 7 days or 30 days."
+    "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="The time span that ends now."
 )
 
 
@@ -74,8 +74,11 @@ def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
     if as_json:
         return print_json(found)
     for lane in found["lanes"]:
-        say(f"{lane['name']}: {text.lane(lane)}")
-    say(f"Incidents in the last {text.spans()[span]}: {found['total']}")
+        say(f"{lane['name']}: {'; '.join(text.totals(lane['periods']))}")
+    for gap in found.get("gaps", ()):
+        say(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.gap_title(gap)}")
+        say(f"    {text.gap_reason(gap)}")
+    say(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {found['total']}")
     for entry in found["incidents"]:
         outage = f" (outage {text.outage(entry)})" if entry["outage"] else ""
         at, sign = format_time(entry["at"], "seconds"), text.incident_sign(entry)[1]

@@ -17,7 +17,13 @@ class Span(NamedTuple):
         return until - self.length_s, until
 
 
-SPANS = {"day": Span(86400, 300), "week": Span(7 * 86400, 1800), "month": Span(30 * 86400, 7200)}
+#: A step holds two samples at least, so that a late sample leaves no hole in a graph.
+SPANS = {
+    "hour": Span(3600, 120),
+    "day": Span(86400, 300),
+    "week": Span(7 * 86400, 1800),
+    "month": Span(30 * 86400, 7200),
+}
 #: An event's name on both gateways: the start of its gateway's id, and its own id. A bare id is one of this gateway.
 INCIDENT_ID = "^(([0-9a-f]{8}-)?[0-9]{1,19})?$"
 #: The parts that each gateway adds to the support file. Each one fits into a message.

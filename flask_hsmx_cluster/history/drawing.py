@@ -36,22 +36,32 @@ class Axis:
 
     def ticks(self) -> list[Tick]:
         """Return round times of the reader's zone."""
-        step = {"day": timedelta(hours=3), "week": timedelta(days=1), "month": timedelta(days=4)}[self._span]
-        midnight = local_time(self._since).replace(hour=0, minute=0, second=0, microsecond=0)
-        times = [(midnight + step * count).timestamp() for count in range(18)]
+        start = local_time(self._since).replace(minute=0, second=0, microsecond=0)
+        if self._span == "hour":  # counted in seconds, because local times repeat when summer time ends
+            times = [start.timestamp() + 600 * count for count in range(13)]
+        else:
+            step = {"day": timedelta(hours=3), "week": timedelta(days=1), "month": timedelta(days=4)}[self._span]
+            times = [(start.replace(hour=0) + step * count).timestamp() for count in range(18)]
         return [
-            Tick(self.x(at), format_time(at, "time" if self._span == "day" else "day"), count % 2 == 1)
+            Tick(self.x(at), format_time(at, "time" if self._span in ("hour", "day") else "day"), count % 2 == 1)
             for count, at in enumerate(times)
             if 4 < self.x(at) < 96
         ]
 
     def bars(self, periods: list[Json]) -> list[Json]:
-        """Return a lane's periods with ``x`` and ``width``, the short ones last so that they are on top."""
-        found = []
-        for period in (period for period in periods if period["state"] != "unknown"):
-            width = max(THINNEST, round(self.x(period["until"]) - self.x(period["since"]), 2))
-            found.append({**period, "x": min(self.x(period["since"]), round(100 - width, 2)), "width": width})
-        return sorted(found, key=lambda bar: -bar["width"])
+        """Return a lane's periods with ``x`` and ``width``, the short ones last so that they are on top.
+
+        The present one reaches the edge, so that an open page has nothing new to load as it grows.
+        """
+        periods = [*periods[:-1], *({**period, "until": None} for period in periods[-1:])]
+        bars = [self.bar(period) for period in periods if period["state"] != "unknown"]
+        return sorted(bars, key=lambda bar: -bar["width"])
+
+    def bar(self, period: Json) -> Json:
+        """Return a period or a gap with ``x`` and ``width``."""
+        left = max(0.0, self.x(period["since"]))
+        width = max(THINNEST, round(self.x(period["until"] or self._until) - left, 2))
+        return {**period, "x": min(left, round(100 - width, 2)), "width": width}
 
 
 class Graph(NamedTuple):

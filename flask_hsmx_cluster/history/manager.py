@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
@@ -17,11 +18,12 @@ from ..linux.clock import boot_time_s
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..sentence import Sentence
 from ..values import Json
-from . import timeline
+from . import gaps, timeline
 from .archive import FILE_NAME, KEPT, METRICS, Archive, Head
 from .config import SPANS
+from .gaps import Gap, Lane
 from .recorder import SAMPLE_INTERVAL_S, Recorder
-from .timeline import Incident, Record, iso
+from .timeline import Incident, Point, Record, iso
 
 COPY_JOB = "copy history"
 #: Period of copying while rows are left, and while the agent has just started, s.
@@ -32,6 +34,20 @@ PAGES = 10
 FRESH_S = 10.0
 #: Limits of the events in one incident: their number, and their characters.
 MAX_STORY, MAX_STORY_SIZE = 300, 120_000
+#: The latest times without an active gateway that are listed.
+MAX_GAPS = 100
+_NO_RECORD = Record((), (), 0.0)
+
+
+class _Strip(NamedTuple):
+    """The part of an answer to ``history`` that changes only with a new record.
+
+    :param lanes: by a member's id and name.
+    """
+
+    lanes: dict[tuple[str, str], list[Point]]
+    gaps: list[Gap]
+    incidents: Json
 
 
 class HistoryManager(Manager):
@@ -45,7 +61,7 @@ class HistoryManager(Manager):
         self._more = False
         self._problem = ""  # why the other gateway's rows may be missing
         self._reading = threading.Lock()
-        self._strips: dict[str, tuple[object, Json]] = {}
+        self._strips: dict[str, tuple[object, _Strip]] = {}
 
     def periodic_jobs(self) -> Periodic:
         return {"sample": (SAMPLE_INTERVAL_S, self._sample), COPY_JOB: (self._copy_period_s, self._copy)}
@@ -110,38 +126,65 @@ class HistoryManager(Manager):
     # Verbs ----------------------------------------------------------------------------------------------
 
     def history(self, span: str, limit: int, before: int | None) -> Json:
-        """Return lanes, marks and incidents. It never waits for the other gateway."""
-        problem, window = self.refresh(), SPANS[span].window(time.time())
+        """Return lanes, marks, incidents and gaps. It never waits for the other gateway."""
+        problem = self.refresh()
+        now = time.time()
+        window = SPANS[span].window(now)
         with self._reading:  # many open pages ask for the same, and one computes it
             key = self.archive.changes, len(self._recorder.pending), window, self.gateways(), limit, before
-            if self._strips.get(span, (None, {}))[0] != key:
-                self._strips[span] = key, self._history(*window, limit, before or math.inf)
-            return {"span": span, **self._strips[span][1], "problem": problem}
+            if span not in self._strips or self._strips[span][0] != key:
+                self._strips[span] = key, self._strip(*window, limit, before or math.inf)
+            strip = self._strips[span][1]
+        return {
+            "span": span,
+            "since": iso(window[0]),
+            "until": iso(window[1]),
+            "lanes": [
+                {"node_id": node, "name": name, "periods": timeline.periods(points, now)}
+                for (node, name), points in strip.lanes.items()
+            ],
+            "gaps": [gap.as_dict() for gap in reversed(strip.gaps) if gap.is_long(now)],
+            **strip.incidents,
+            "problem": problem,
+        }
 
-    def _history(self, since: float, until: float, limit: int, before: float) -> Json:
-        heads, gateways = self.archive.heads(), self.gateways()
-        found = [entry for entry in timeline.incidents(timeline.in_order(heads)) if since <= entry.lead.at < until]
-        marks = timeline.marks(found, until - since)
-        earlier = [entry for entry in reversed(found) if entry.at * 1000 < before]
-        last = next((entry.last_move() for entry in reversed(found) if entry.moves), None)
+    def _strip(self, since: float, until: float, limit: int, before: float) -> _Strip:
+        heads = self.archive.heads()
+        events = timeline.in_order(heads)
+        members = self.gateways()
+        lanes = self._lanes([node for node, _ in members], heads, until)
+        candidates = [gap for gap in gaps.find(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
+        bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
+        incidents = [incident for incident in timeline.incidents(events) if since <= incident.lead.at < until]
+        return _Strip(
+            {(node, name): timeline.visible_part(lanes[node].points, since, until) for node, name in members},
+            list(gaps.corrected(candidates, bodies)),
+            self._list(incidents, until - since, limit, before),
+        )
+
+    def _lanes(self, members: Sequence[str], heads: Sequence[Head], until: float) -> dict[str, Lane]:
+        """Return the lanes of the members and of former members, by id."""
+        records = {node: self._record(node, heads) for node in {*members, *(head.node for head in heads)}}
+        lanes = {}
+        for node, record in records.items():
+            others = (records[member] for member in members if member != node)
+            witness = next(others, _NO_RECORD) if node in members else _NO_RECORD
+            lanes[node] = Lane(timeline.lane(record, witness, until), record.until, node in members)
+        if len(members) == 1:  # a former member may have left no record
+            lanes[""] = Lane(timeline.lane(_NO_RECORD, records[members[0]], until), 0.0, member=False)
+        return lanes
+
+    def _list(self, incidents: Sequence[Incident], span_s: float, limit: int, before: float) -> Json:
+        marks = timeline.marks(incidents, span_s)
+        earlier = [entry for entry in reversed(incidents) if int(entry.at * 1000) < before]
+        last = next((entry for entry in reversed(incidents) if entry.moves), None)
         shown = [*earlier[:limit], *([last] if last else []), *(entry for entry, _ in marks)]
         bodies = self.archive.bodies({event for entry in shown for event in entry.telling})
-        records = [*(self._record(node, heads) for node, _ in gateways), Record((), (), 0.0)]
         return {
-            "since": iso(since),
-            "until": iso(until),
-            "lanes": [
-                {
-                    "node_id": node,
-                    "name": name,
-                    "periods": timeline.lane(records[index], records[1 - index], since, until),
-                }
-                for index, (node, name) in enumerate(gateways)
-            ],
             "marks": [{**entry.summary(bodies), "more": more} for entry, more in marks],
             "last_failover": last.summary(bodies) if last else None,
             "incidents": [entry.summary(bodies) for entry in earlier[:limit]],
-            "total": len(found),
+            "total": len(incidents),
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }
 
@@ -232,4 +275,5 @@ def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incid
                 count=KEPT["event"],
             ),
         )
-    return next((entry for entry in found if entry.at <= event.at <= entry.events[-1].at), Incident([event], []))
+    around = [entry for entry in found if entry.at <= event.at <= entry.events[-1].at]
+    return max(around, key=lambda entry: event in entry.events, default=Incident([event], []))

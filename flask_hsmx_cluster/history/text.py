@@ -12,7 +12,7 @@ from ..values import Json
 
 
 def spans() -> dict[str, str]:
-    return {"day": _("24 hours"), "week": _("7 days"), "month": _("30 days")}
+    return {"hour": _("1 hour"), "day": _("24 hours"), "week": _("7 days"), "month": _("30 days")}
 
 
 def states() -> dict[str, str]:
@@ -30,16 +30,20 @@ def incident_sign(incident: Json) -> tuple[str, str, str]:
 
 
 def title(incident: Json) -> str:
-    if incident["failover"] and incident["kind"] != "passive":
-        return _("%(name)s took over", name=incident["node"])
-    if incident["failover"]:
-        return _("%(name)s became passive", name=incident["node"])
-    return event_title(incident)
+    if not incident["failover"]:
+        return event_title(incident)
+    if incident["kind"] == "passive":
+        move = _("%(name)s became passive", name=incident["node"])
+    else:
+        move = _("%(name)s took over", name=incident["node"])
+    return _("Rehearsal: %(what)s", what=move) if incident.get("rehearsal") else move
 
 
 def reason(incident: Json) -> str:
     """Return why the role moved, or what was seen."""
     text = incident["text"]
+    if incident.get("rehearsal"):
+        return _("Reason: %(why)s.", why=_("a rehearsal tested the failover"))
     if incident["failover"]:
         why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
         return _("Reason: %(why)s.", why=_(why)) if why else _(text)
@@ -78,17 +82,43 @@ def mark(incident: Json) -> str:
     )
 
 
-def lane(found: Json) -> str:
+def totals(periods: list[Json]) -> list[str]:
     """Return how long a gateway was in each state."""
-    totals = dict.fromkeys(states(), 0.0)
-    for period in found["periods"]:
-        totals[period["state"]] += seconds_between(period["since"], period["until"])
-    parts = [
+    seconds = dict.fromkeys(states(), 0.0)
+    for period in periods:
+        seconds[period["state"]] += seconds_between(period["since"], period["until"])
+    return [
         _("%(state)s: %(time)s", state=states()[state], time=duration(total))
-        for state, total in totals.items()
+        for state, total in seconds.items()
         if total
     ]
-    return "; ".join(parts)
+
+
+def lane(found: Json) -> str:
+    """Return the text alternative of a lane. It does not change while the present state lasts."""
+    present = [
+        _("%(state)s since %(time)s", state=states()[period["state"]], time=format_time(period["since"]))
+        for period in found["periods"][-1:]
+    ]
+    return "; ".join([*totals(found["periods"][:-1]), *present])
+
+
+def gap_title(gap: Json) -> str:
+    """Return the title of a time without any active gateway."""
+    if gap["until"] is None:
+        return _("No gateway is active") if gap["confirmed"] else _("No gateway is known to be active")
+    length = duration(seconds_between(gap["since"], gap["until"]))
+    if gap["confirmed"]:
+        return _("No gateway was active for up to %(time)s", time=length)
+    return _("No gateway is known to have been active for %(time)s", time=length)
+
+
+def gap_reason(gap: Json) -> str:
+    if not gap["confirmed"]:
+        return _("The other gateway's record of this time is missing. It may have served guests.")
+    if gap["all_off"]:
+        return _("No agent was running. The time counts from the last record, which can be a minute earlier.")
+    return _("A gateway was running, but it stayed passive.")
 
 
 def clock_notes(incident: Json) -> list[str]:

@@ -11,6 +11,9 @@ from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
+from ..decision.active import GRANTED_WORDS
+from ..decision.model import HandoverReason
+from ..rehearsal.run import RETURN_S
 from ..values import Json
 from .archive import Head, Sample
 
@@ -24,6 +27,10 @@ CONTEXT_S = 30.0
 HANDOVER_S = 1.0
 #: A gateway that has taken over from a dead one records the loss within this time, s.
 LOST_S = 10.0
+#: A new member raises alarms this close to its joining, s. They are no incident if they end within the second time.
+JOIN_MARGIN_S = 5.0
+CATCH_UP_S = 60.0
+_CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
 #: Most marks on a strip, so that each one can be tapped.
 MAX_MARKS = 16
 #: A lane with more periods than this omits those too short to be seen.
@@ -43,6 +50,13 @@ _PEER_ROLE = {
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
 #: Where events state an outage, best first. Version 0.1.0 states only the silence before its decision.
 _OUTAGES = (("announced", re.compile(r"(\d{1,12}) ms")), ("active", re.compile(r"on all paths for (\d{1,12}) ms")))
+#: How long after each of its events a rehearsal may still move the role, s. A stopped one still fails back.
+_REHEARSAL_TAIL_S = {
+    "rehearsal_begun": LONGEST_INCIDENT_S,
+    "rehearsal_stopped": RETURN_S,
+    "rehearsal_failed": HANDOVER_S,
+    "rehearsal_passed": 0.0,
+}
 _AT = attrgetter("at")
 Point = tuple[float, str]
 
@@ -63,26 +77,38 @@ class Record(NamedTuple):
     until: float
 
 
-def lane(own: Record, other: Record, since: float, until: float) -> list[Json]:
-    """Return a gateway's states over time. Where it has no record itself, the other gateway's view counts."""
+def lane(own: Record, other: Record, until: float) -> list[Point]:
+    """Return a gateway's changes of state. Where it has no record itself, the other gateway's view counts."""
     sources = _points(own, "role", _OWN_ROLE), _points(other, "peer_role", _PEER_ROLE)
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
     )
-    states, points = ["unknown", "unknown"], [(since, "unknown")]
+    states, points = ["unknown", "unknown"], [(0.0, "unknown")]
     for at, source, state in changes:
         if at >= until:
             break
         states[source] = state
         known = next((state for state in states if state not in ("unknown", "gap")), "")
-        _append(points, max(at, since), known or ("off" if states[0] == "gap" else "unknown"))
-    if len(points) > MAX_PERIODS:
-        all_points, points, step_s = points, [], (until - since) / MAX_PERIODS
-        for at, state in all_points:
-            _append(points, since + (at - since) // step_s * step_s, state)
-    ends = [*(at for at, _ in points[1:]), until]
+        _append(points, at, known or ("off" if states[0] == "gap" else "unknown"))
+    return points
+
+
+def visible_part(points: Sequence[Point], since: float, until: float) -> list[Point]:
+    """Return a lane from a time on. If it has too many periods, those too short to be seen are omitted."""
+    first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
+    step_s = (until - since) / MAX_PERIODS
+    crowded = len(points) - first > MAX_PERIODS
+    kept = [(since, points[first][1])]
+    for at, state in points[first + 1 :]:
+        _append(kept, since + (at - since) // step_s * step_s if crowded else at, state)
+    return kept
+
+
+def periods(points: Sequence[Point], now: float) -> list[Json]:
+    """Return a lane as the verb ``history`` lists it. The last period ends now."""
+    past = [point for point in points if point[0] <= now]
     return [
-        {"since": iso(at), "until": iso(end), "state": state} for (at, state), end in zip(points, ends, strict=True)
+        {"since": iso(at), "until": iso(end), "state": state} for (at, state), (end, _) in pairwise([*past, (now, "")])
     ]
 
 
@@ -103,12 +129,30 @@ def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Poi
             sampled.append((min(sample.off_since, sample.at), "gap"))
         sampled.append((sample.at, _STATES.get(getattr(sample, column), "unknown")))
     sampled = _forward(sampled)
-    exact = _forward((event.at, by_kind[event.kind]) for event in record.events if event.kind in by_kind)
+    exact = _forward(
+        (event.at, _next_state(sampled, event.at) if _is_blind(event, column) else by_kind[event.kind])
+        for event in record.events
+        if event.kind in by_kind
+    )
     for index, ((at, state), (then, later)) in enumerate(pairwise(exact)):
         if (state, later) == ("passive", "off") and then - at < LOST_S:  # this gateway took over from a dead one
             exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
+
+
+def _is_blind(event: Head, column: str) -> bool:
+    """Return whether a gateway gave the role up without a handover, which says nothing about the other one."""
+    return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
+
+
+def _next_state(sampled: Sequence[Point], at: float) -> str:
+    index = bisect_left(sampled, at, key=itemgetter(0))
+    return sampled[index][1] if index < len(sampled) else "unknown"
+
+
+def _is_handover(event: Head) -> bool:
+    return event.kind == "passive" and event.severity == "info"
 
 
 def _forward(points: Iterable[Point]) -> list[Point]:
@@ -126,13 +170,15 @@ def _forward(points: Iterable[Point]) -> list[Point]:
 
 @dataclass
 class Incident:
-    """Notable events in close succession.
+    """Notable events in close succession, with one failover at most.
 
-    :param moves: those that show a failover.
+    :param moves: those that show the failover.
+    :param during_rehearsal: the failover happened while a rehearsal ran. A fault may have caused it nevertheless.
     """
 
     events: list[Head]
     moves: list[Head]
+    during_rehearsal: bool = False
 
     @property
     def at(self) -> float:
@@ -144,7 +190,7 @@ class Incident:
 
     @property
     def lead(self) -> Head:
-        """The event that names the incident: its first takeover, else its first most severe event."""
+        """The event that names the incident: its takeover, else its first most severe event."""
         return next((event for event in self.moves if event.kind == "active"), None) or max(
             self.moves or self.events, key=_rank
         )
@@ -152,16 +198,12 @@ class Incident:
     @property
     def telling(self) -> list[Head]:
         """The events whose texts :meth:`summary` needs."""
-        return [self.lead, *self.moves[:30]]
-
-    def last_move(self) -> Incident:
-        """Return the incident with its last takeover alone: the reason for an earlier one no longer holds."""
-        last = max((index for index, event in enumerate(self.moves) if event.kind == "active"), default=0)
-        return Incident(self.events, self.moves[last:])
+        return [self.lead, *self.moves]
 
     def summary(self, bodies: Mapping[Head, Json]) -> Json:
         """Return the incident as the verb ``history`` lists it."""
         lead = bodies.get(self.lead, {})
+        text = lead.get("text", "")
         return {
             "id": self.events[0].link,
             "at": iso(self.lead.at),
@@ -170,21 +212,21 @@ class Incident:
             "severity": self.severity,
             "kind": self.lead.kind,
             "node": lead.get("node", ""),
-            "text": lead.get("text", ""),
-            "outage": self._outage(bodies),
+            "text": text,
+            "outage": outage_of(self.moves, bodies),
+            "rehearsal": self.during_rehearsal and text.endswith(GRANTED_WORDS[HandoverReason.REQUEST]),
+            "user": next(filter(None, (bodies.get(event, {}).get("user") for event in self.moves)), ""),
         }
 
-    def _outage(self, bodies: Mapping[Head, Json]) -> Json | None:
-        for kind, pattern in _OUTAGES:
-            found = [
-                (int(match[1]), bodies[event]["node"])
-                for event in self.moves
-                if event.kind == kind and event in bodies and (match := pattern.search(bodies[event]["text"]))
-            ]
-            if found:
-                ms, node = max(found)
-                return {"ms": ms, "until": "announcement" if kind == "announced" else "decision", "node": node}
-        return None
+
+def outage_of(moves: Sequence[Head], bodies: Mapping[Head, Json]) -> Json | None:
+    """Return the outage that the events of a failover state; None if it was not measured."""
+    for kind, pattern in _OUTAGES:
+        for event in moves:
+            if event.kind == kind and event in bodies and (match := pattern.search(bodies[event]["text"])):
+                until = "announcement" if kind == "announced" else "decision"
+                return {"ms": int(match[1]), "until": until, "node": bodies[event]["node"]}
+    return None
 
 
 def _rank(event: Head) -> int:
@@ -199,7 +241,7 @@ def in_order(heads: Iterable[Head]) -> list[Head]:
     """
     found = sorted(heads)
     for index, event in enumerate(found):
-        if event.kind == "passive" and event.severity == "info":
+        if _is_handover(event):
             start = bisect_left(found, event.at - HANDOVER_S, hi=index, key=_AT)
             roles = [at for at in range(max(start, index - 20), index) if found[at].kind in _OWN_ROLE]
             own = any(found[at].node == event.node for at in roles)
@@ -210,19 +252,25 @@ def in_order(heads: Iterable[Head]) -> list[Head]:
 
 def incidents(events: Sequence[Head]) -> list[Incident]:
     """Return the incidents in events that are in order, oldest first."""
-    found: list[Incident] = []
+    grouped: list[Incident] = []
     moves = _moves(events)
+    expected = _alarms_of_joining(events)
+    closed = True
     for event in events:
+        closed |= event.kind == "rehearsal_begun"  # no earlier alarm has led to its failover
         moved = event in moves
-        if not moved and event.severity == "info":
+        if not moved and (event.severity == "info" or event in expected):
             continue
-        last = found[-1] if found else None
-        if last is None or event.at - last.events[-1].at > INCIDENT_GAP_S or _is_separate(last, event):
-            found.append(last := Incident([], []))
-        last.events.append(event)
+        if closed or _is_over(grouped[-1], event):
+            grouped.append(Incident([], []))
+            closed = False
+        elif _has_another_cause(grouped[-1], event, moved):
+            grouped.append(Incident(_split_off_precursors(grouped[-1], event), []))
+        grouped[-1].events.append(event)
         if moved:
-            last.moves.append(event)
-    return found
+            grouped[-1].moves.append(event)
+    _mark_rehearsals(grouped, events)
+    return grouped
 
 
 def _moves(events: Sequence[Head]) -> set[Head]:
@@ -242,21 +290,75 @@ def _moves(events: Sequence[Head]) -> set[Head]:
     return found
 
 
-def _is_separate(incident: Incident, event: Head) -> bool:
-    return event.at - incident.at > LONGEST_INCIDENT_S and event.at - incident.events[-1].at > HANDOVER_S
+def _alarms_of_joining(events: Sequence[Head]) -> set[Head]:
+    """Return the alarms that only said that a new member had not caught up yet."""
+    expected = set()
+    for joined in (event for event in events if event.kind == "joined"):
+        first = bisect_left(events, joined.at - JOIN_MARGIN_S, key=_AT)
+        last = bisect_right(events, joined.at + CATCH_UP_S, key=_AT)
+        raised: dict[tuple[str, str], Head] = {}
+        for event in events[first:last]:
+            key = event.node, event.kind
+            if event.severity == "info" and key in raised:
+                expected.add(raised.pop(key))
+            elif event.at <= joined.at + JOIN_MARGIN_S and _CATCHING_UP.fullmatch(event.kind):
+                raised[key] = event
+    return expected
+
+
+def _is_over(incident: Incident, event: Head) -> bool:
+    pause_s = event.at - incident.events[-1].at
+    return pause_s > INCIDENT_GAP_S or (event.at - incident.at > LONGEST_INCIDENT_S and pause_s > HANDOVER_S)
+
+
+def _has_another_cause(incident: Incident, event: Head, moved: bool) -> bool:
+    """Return whether an event is no part of an incident's failover, whose reason would hide it."""
+    if event.kind == "peer_lost":  # both gateways were alive at a handover
+        return any(map(_is_handover, incident.moves))
+    if event.kind == "rehearsal_failed":
+        return bool(incident.moves)
+    if event.kind == "announced":
+        return any(move.kind == "announced" for move in incident.moves)
+    # A failover changes each gateway's role once, and makes one of them active.
+    return moved and any(move.node == event.node or move.kind == event.kind for move in incident.moves)
+
+
+def _split_off_precursors(incident: Incident, event: Head) -> list[Head]:
+    """Remove and return the last events of an incident that lead up to a later event, such as the alarm of a cable."""
+    boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_S)
+    index = bisect_right(incident.events, boundary, key=_AT)
+    precursors = incident.events[index:]
+    del incident.events[index:]
+    return precursors
+
+
+def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[Head]) -> None:
+    """Mark the failovers of each rehearsal: the first away from its conductor, and the second back."""
+    failovers = [incident for incident in grouped if incident.moves]
+    steps = [event for event in events if event.kind in _REHEARSAL_TAIL_S]
+    for index, begun in enumerate(steps):
+        if begun.kind != "rehearsal_begun":
+            continue
+        until = min(step.at + _REHEARSAL_TAIL_S[step.kind] for step in steps[index : index + 3])
+        first = bisect_left(failovers, begun.at, key=lambda incident: incident.moves[0].at)
+        for incident in failovers[first : first + 2]:
+            incident.during_rehearsal |= incident.moves[0].at <= until
 
 
 def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
     """Return the incidents that get a mark, each with the number of lesser ones that are too close for their own."""
     chosen: dict[float, tuple[Incident, int]] = {}
-    ranked = sorted(found, key=lambda entry: (bool(entry.moves), _RANKS.get(entry.severity, 0), entry.at), reverse=True)
-    for incident in ranked:
+    for incident in sorted(found, key=_importance, reverse=True):
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
         if near is None:
             chosen[incident.at] = incident, 0
         else:
             chosen[near] = chosen[near][0], chosen[near][1] + 1
     return [chosen[at] for at in sorted(chosen)]
+
+
+def _importance(incident: Incident) -> tuple[bool, int, bool, float]:
+    return bool(incident.moves), _RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
 
 
 def story(incident: Incident, events: Sequence[Head]) -> list[Head]:

@@ -76,7 +76,7 @@ def test_an_unchanged_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
 
 
 def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: Any, pair: Pair) -> None:
-    for query in ("", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30):
+    for query in ("", "?span=hour", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30):
         page = client.get(f"{PREFIX}/history{query}").text
         assert page.count('class="hsmx-mean" d="M') == 4
         assert all(told in plain(page) for told in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B"))
@@ -167,6 +167,17 @@ def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp
     assert "Missing from gateway-a: systemd journal" in run("support", "--output", str(file)).stdout
     assert len(json.loads(file.read_text())["gateways"]) == 2 and file.stat().st_mode & 0o777 == 0o600
     assert "cannot be written" in run("support", "--output", str(tmp_path / "no" / "file"), code=1).stderr
+
+
+def test_page_and_command_list_a_time_without_an_active_gateway(
+    run: Callable[..., Any], client: Any, pair: Pair
+) -> None:
+    pair.now += 540
+    pair.run(2)
+    printed = run("history", "--span", "month").stdout
+    for shown in (plain(client.get(f"{PREFIX}/history").text), printed):
+        assert "No gateway was active for up to 10 min" in shown
+    assert "B: Active: 4 min 1 s; Passive: 2 min; Off or unreachable: 10 min" in printed, "nothing after now counts"
 
 
 def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:

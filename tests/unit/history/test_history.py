@@ -15,6 +15,7 @@ from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.history import archive, timeline
 from flask_hsmx_cluster.history.archive import Archive, Head, Sample
 from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.verbs import MAX_LINE
 
 from ..gateways import ENDS_OF_B, settings_of_one
 from .pair import NOON, Pair
@@ -161,7 +162,7 @@ def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
             {
                 "id": 100 + number,
                 "at": "",
-                "kind": ("active", "passive")[number % 2],
+                "kind": "stall" if number % 50 else ("active", "passive")[number // 50 % 2],
                 "severity": "warning",
                 "node": "A",
                 "text": "𝄞" * 500,
@@ -173,9 +174,9 @@ def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
     file_of(pair, "B").add(pair.world.a.store.node_id, events)
     pair.dead.add("A")
     pair.now += 600
-    assert len(json.dumps(pair.ask("B", "history", limit=100))) < 500_000
+    assert len(json.dumps(pair.ask("B", "history", limit=100))) < 0.75 * MAX_LINE
     found = pair.ask("B", "incident")
-    assert len(json.dumps(found)) < 500_000 and found["omitted"] + len(found["events"]) == 5000
+    assert len(json.dumps(found)) < 500_000 and found["omitted"] > len(found["events"]) > 0
 
 
 def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
@@ -290,13 +291,24 @@ def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> 
     assert file.path.stat().st_mode & 0o777 == 0o600
 
 
-def test_the_last_failover_is_the_last_move_of_its_incident(pair: Pair) -> None:
-    pair.run(2)
+def test_an_unplanned_failover_is_not_hidden_by_a_requested_one(pair: Pair) -> None:
+    with user.acting("ann"):
+        pair.record("B", "passive", "info", "Became passive: an operator requested a failover")
+        pair.record("A", "active", "info", "Became active in term 3: an operator requested a failover")
+    pair.job("B", "copy history")
+    pair.now += 10
     pair.power_off_a()
-    pair.power_on_a()
-    pair.record("A", "active", "info", "Became active in term 3: an operator requested a failover")
-    pair.run(2)
-    history = pair.ask("A", "history")
-    (incident,) = [one for one in history["incidents"] if one["failover"]]
-    assert (incident["node"], incident["takeovers"]) == ("B", 2)
-    assert (history["last_failover"]["node"], history["last_failover"]["id"]) == ("A", incident["id"])
+    history = pair.ask("B", "history", span="hour")
+    unplanned, requested = history["incidents"]
+    assert history["last_failover"] == unplanned
+    assert (unplanned["node"], unplanned["user"], unplanned["outage"]["ms"]) == ("B", "", 164)
+    assert (requested["node"], requested["user"]) == ("A", "ann")
+    assert pair.ask("B", "incident", id=unplanned["id"])["previous"] == requested["id"]
+
+
+def test_the_lanes_end_now(pair: Pair) -> None:
+    for span in "hour", "month", "month":
+        pair.now += 7
+        assert {lane["periods"][-1]["until"] for lane in pair.ask("A", "history", span=span)["lanes"]} == {
+            timeline.iso(pair.now)
+        }

@@ -1,0 +1,101 @@
+"""Finds the times without any active gateway in the gateways' lanes. Pure functions."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from operator import attrgetter, itemgetter
+from typing import NamedTuple
+
+from ..values import Json
+from .archive import Head
+from .timeline import HANDOVER_S, Point, iso, outage_of
+
+#: A shorter time is the outage of a failover, or an error of the clocks, s.
+MIN_DURATION_S = 5.0
+#: How the event ``active`` ends if only the agent was away. The kernel kept the virtual IPs meanwhile.
+RESUMED = "its agent was restarted while its lease was still valid"
+
+
+class Lane(NamedTuple):
+    """A gateway's changes of state.
+
+    :param recorded_until: the time of its own last record. Its later states are only what the other gateway heard.
+    :param member: it belongs to the cluster now. A former member's lane only tells when it was active.
+    """
+
+    points: list[Point]
+    recorded_until: float
+    member: bool = True
+
+
+@dataclass(frozen=True)
+class Gap:
+    """A time without any active gateway.
+
+    :param until: infinite while it lasts.
+    :param all_off: no agent ran at its start. Otherwise a gateway was passive.
+    :param confirmed: False if a gateway may have been active, because its own record is missing.
+    :param ending: the takeover that ended it and the announcement, as far as they are recorded.
+    """
+
+    since: float
+    until: float
+    all_off: bool
+    confirmed: bool
+    ending: tuple[Head, ...] = ()
+
+    def is_long(self, now: float) -> bool:
+        return min(self.until, now) - self.since >= MIN_DURATION_S
+
+    def as_dict(self) -> Json:
+        """Return the gap as the verb ``history`` lists it."""
+        return {
+            "since": iso(self.since),
+            "until": None if self.until == math.inf else iso(self.until),
+            "all_off": self.all_off,
+            "confirmed": self.confirmed,
+            "incident": self.ending[0].link if self.ending else None,
+        }
+
+
+def find(lanes: Sequence[Lane], events: Sequence[Head]) -> list[Gap]:
+    """Return the gaps by the lanes alone, oldest first. ``events`` are in order."""
+    claims = [event for event in events if event.kind in ("active", "announced")]
+    return [replace(gap, ending=_ending(gap, claims)) for gap in _scan(lanes) if gap.is_long(math.inf)]
+
+
+def corrected(gaps: Sequence[Gap], bodies: Mapping[Head, Json]) -> Iterator[Gap]:
+    """Yield the gaps without the time in which the virtual IPs answered although no agent recorded it."""
+    for gap in gaps:
+        if any(bodies[event]["text"].endswith(RESUMED) for event in gap.ending if event in bodies):
+            continue
+        outage = outage_of([event for event in gap.ending if event.kind == "announced"], bodies)
+        yield replace(gap, since=max(gap.since, gap.until - outage["ms"] / 1000)) if outage else gap
+
+
+def _scan(lanes: Sequence[Lane]) -> Iterator[Gap]:
+    changes: dict[float, dict[int, str]] = {}
+    for index, lane in enumerate(lanes):
+        for at, state in lane.points:
+            changes.setdefault(at, {})[index] = state
+    members = [index for index, lane in enumerate(lanes) if lane.member]
+    states = dict.fromkeys(range(len(lanes)), "unknown")
+    gap: Gap | None = None
+    silent: set[int] = set()  # the members that were off or unreachable during the gap
+    for at, changed in [*sorted(changes.items(), key=itemgetter(0)), (math.inf, dict(states))]:
+        states |= changed
+        if "active" not in states.values() and all(states[index] != "unknown" for index in members):
+            silent |= {index for index in members if states[index] == "off"}
+            gap = gap or Gap(at, math.inf, all_off=len(silent) == len(members), confirmed=True)
+        elif gap is not None:
+            yield replace(gap, until=at, confirmed=all(lanes[index].recorded_until >= at for index in silent))
+            gap = None
+            silent = set()
+
+
+def _ending(gap: Gap, claims: Sequence[Head]) -> tuple[Head, ...]:
+    first = bisect_left(claims, gap.until - HANDOVER_S, key=attrgetter("at"))
+    return tuple(event for event in claims[first : first + 2] if event.at <= gap.until + MIN_DURATION_S)

@@ -1,0 +1,78 @@
+"""Times without any active gateway, through the verb ``history``."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.history import gaps
+from flask_hsmx_cluster.history.text import seconds_between
+
+from .pair import Pair
+
+pytestmark = pytest.mark.slow
+
+
+def listed(pair: Pair, name: str) -> list[tuple[int | None, bool, bool]]:
+    """Return length, ``all_off`` and ``confirmed`` of each gap."""
+    return [
+        (gap["until"] and round(seconds_between(gap["since"], gap["until"])), gap["all_off"], gap["confirmed"])
+        for gap in pair.ask(name, "history")["gaps"]
+    ]
+
+
+def set_role(pair: Pair, name: str, role: str, why: str, severity: str = "info") -> None:
+    pair.world.gateways[name].heartbeat.role = role
+    pair.record(name, role, severity, f"Became {role}: {why}")
+
+
+def test_a_power_failure_of_both_is_listed_and_is_confirmed_when_both_are_back(pair: Pair) -> None:
+    pair.now += 3540
+    pair.dead.add("B")
+    pair.run(1)
+    assert listed(pair, "A") == [(3600, True, False)]
+    pair.dead.clear()
+    pair.run(2)
+    assert listed(pair, "A") == listed(pair, "B") == [(3600, True, True)]
+    assert pair.ask("A", "history", span="hour")["gaps"] == pair.ask("A", "history")["gaps"], "the span cuts none short"
+
+
+def test_a_gateway_that_stays_passive_is_listed_while_it_does(pair: Pair) -> None:
+    set_role(pair, "A", "passive", "its kernel rejected the virtual IPs", "warning")
+    assert listed(pair, "A") == []
+    pair.run(2)
+    assert listed(pair, "A") == [(None, False, True)]
+    set_role(pair, "A", "active", "both gateways were passive")
+    assert listed(pair, "A") == [(120, False, True)]
+    link = pair.ask("A", "history")["gaps"][0]["incident"]
+    assert "both gateways were passive" in pair.ask("A", "incident", id=link)["text"]
+
+
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_time_in_which_the_virtual_ip_answered_is_not_listed(pair: Pair, resumes: bool) -> None:
+    pair.dead.add("A")
+    pair.run(1)
+    assert listed(pair, "B") == [(None, False, False)]
+    if resumes:
+        pair.power_on_a()
+        set_role(pair, "A", "active", gaps.RESUMED)
+    else:
+        pair.power_off_a()  # B measures 164 ms since the last answer
+    pair.run(2)
+    assert listed(pair, "B") == []
+
+
+@pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.thorough)])
+def test_the_time_of_a_former_member_is_not_listed(
+    world: Any, monkeypatch: pytest.MonkeyPatch, has_record: bool
+) -> None:
+    pair = Pair(world, monkeypatch)
+    if not has_record:
+        del world.a.service._rpc._handlers["history"]
+    pair.run(2)
+    pair.power_off_a()
+    pair.run(1)
+    history = world.b.service._history
+    monkeypatch.setattr(history, "gateways", lambda: [(world.b.store.node_id, "B")])
+    assert listed(pair, "B") == []

@@ -1,0 +1,117 @@
+"""Which events make one incident."""
+
+from __future__ import annotations
+
+import inspect
+
+import pytest
+
+from flask_hsmx_cluster.decision import passive
+from flask_hsmx_cluster.history import gaps, timeline
+from flask_hsmx_cluster.history.archive import Head
+
+REQUESTED = "an operator requested a failover"
+#: A gateway's name, an event's kind and severity, and its text.
+Event = tuple[float, str, str, str, str]
+
+
+def handover(at: float, giver: str, taker: str, why: str = REQUESTED, ms: int = 5) -> list[Event]:
+    return [(at, giver, "passive", "info", f"Became passive: {why}"), *takeover(at + 0.002, taker, why, ms)]
+
+
+def takeover(at: float, taker: str, why: str, ms: int) -> list[Event]:
+    return [
+        (at, taker, "active", "info", f"Became active: {why}"),
+        (at + 0.001, taker, "announced", "info", f"{ms} ms"),
+    ]
+
+
+def summaries(*events: Event) -> list[dict]:
+    bodies = {
+        Head(at, node, number, kind, severity): {"node": node, "text": text}
+        for number, (at, node, kind, severity, text) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
+    }
+    return [incident.summary(bodies) for incident in timeline.incidents(timeline.in_order(bodies))]
+
+
+def test_each_failover_has_its_own_cause_and_outage() -> None:
+    incidents = summaries(
+        *handover(0, "A", "B"),
+        *takeover(3, "A", "B stopped answering", 160),
+        (3.5, "A", "alarm_peer", "critical", ""),
+        (59, "A", "alarm_carrier_lan0", "warning", ""),
+        *handover(60, "A", "B", "A had a fault", 9),
+        *takeover(61, "A", "B stopped answering", 170),
+        *takeover(100, "B", "A stopped answering", 180),
+    )
+    assert [(entry["text"], entry["outage"]["ms"], entry["severity"]) for entry in incidents] == [
+        (f"Became active: {REQUESTED}", 5, "info"),
+        ("Became active: B stopped answering", 160, "critical"),
+        ("Became active: A had a fault", 9, "warning"),
+        ("Became active: B stopped answering", 170, "info"),
+        ("Became active: A stopped answering", 180, "info"),
+    ]
+
+
+def test_a_gateway_that_steps_down_late_belongs_to_the_same_failover() -> None:
+    [incident] = summaries(*takeover(0, "B", "its lease expired", 300), (8, "A", "passive", "warning", ""))
+    assert incident["node"] == "B"
+
+
+def test_failovers_are_separate_if_only_one_gateway_recorded_them() -> None:
+    incidents = summaries(handover(0, "A", "B")[0], *takeover(9, "A", "B stopped answering", 160))
+    assert [entry["kind"] for entry in incidents] == ["passive", "active"]
+
+
+def test_the_loss_of_the_passive_gateway_is_not_part_of_an_earlier_handover() -> None:
+    incidents = summaries(*handover(0, "A", "B"), (20, "B", "peer_lost", "warning", ""))
+    assert [(entry["kind"], entry["severity"]) for entry in incidents] == [("active", "info"), ("peer_lost", "warning")]
+
+
+def test_a_rehearsal_does_not_hide_an_earlier_alarm() -> None:
+    events = (0, "A", "alarm_disk", "critical", ""), (20, "A", "rehearsal_begun", "info", ""), *handover(21, "A", "B")
+    assert [(entry["kind"], entry["rehearsal"]) for entry in summaries(*events)] == [
+        ("alarm_disk", False),
+        ("active", True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [
+        ([*handover(9, "B", "A"), (15, "A", "rehearsal_passed", "info", ""), *handover(16, "A", "B")], [True, False]),
+        ([(8, "A", "rehearsal_passed", "info", ""), *handover(9, "B", "A")], [False]),
+        ([(8, "A", "rehearsal_stopped", "info", ""), *handover(20, "B", "A"), *handover(30, "A", "B")], [True, False]),
+        ([*takeover(9, "A", "B stopped answering", 160), (15, "A", "rehearsal_failed", "warning", "")], [False, False]),
+        (handover(9, "B", "A", "B had a fault"), [False]),
+    ],
+    ids=["fails back", "stays", "stopped", "power cut", "fault"],
+)
+def test_only_a_rehearsals_own_failovers_are_marked(events: list[Event], expected: list[bool]) -> None:
+    incidents = summaries(
+        *handover(-9, "A", "B"),
+        *handover(-5, "B", "A"),
+        (0, "A", "rehearsal_begun", "info", ""),
+        *handover(1, "A", "B"),
+        *events,
+    )
+    assert [entry["rehearsal"] for entry in incidents] == [False, False, True, *expected]
+
+
+@pytest.mark.parametrize(
+    ("kind", "raised", "cleared", "count"),
+    [
+        ("alarm_peer", -0.05, 0.8, 0),
+        ("alarm_degraded", -0.04, 20, 0),
+        ("alarm_peer", -0.05, 600, 1),
+        ("alarm_peer", 30, 31, 1),
+        ("alarm_carrier_lan0", 1, 2, 1),
+    ],
+)
+def test_a_new_member_that_catches_up_is_no_incident(kind: str, raised: float, cleared: float, count: int) -> None:
+    events = (0, "A", "joined", "info", ""), (raised, "A", kind, "critical", ""), (cleared, "A", kind, "info", "")
+    assert len(summaries(*events)) == count
+
+
+def test_the_history_knows_the_reason_of_a_resumed_term() -> None:
+    assert f'Sentence("{gaps.RESUMED}")' in inspect.getsource(passive)
