@@ -28,6 +28,15 @@ from . import host_app, nagios
 Function = TypeVar("Function", bound=Callable[..., Any])
 #: Read limit for a password, characters; longer than any valid one.
 LONGEST_PASSWORD = 4096
+#: The sections of ``--help``. A command that is not named here, such as a host's, is listed after them.
+SECTIONS = {
+    "Show the state": "status events watch history incident graphs services promise support",
+    "Operate": "failover take-over maintenance rehearsal renewal",
+    "Configure": "settings network pppoe firewall notify",
+    "Data and files": "database files coverage verify migrate",
+    "Form the cluster": "preflight create pairing-code join replace leave",
+    "Install": "agent check",
+}
 
 
 class _Cluster(AppGroup):
@@ -42,6 +51,20 @@ class _Cluster(AppGroup):
         except ClusterError as error:
             complain(error)
             ctx.exit(1)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        unlisted = {name: command for name, command in sorted(self.commands.items()) if not command.hidden}
+        width = max(map(len, unlisted), default=0)
+        sections = {title: names.split() for title, names in SECTIONS.items()} | {"Other commands": list(unlisted)}
+        for title, names in sections.items():
+            rows = [
+                (name.ljust(width), unlisted.pop(name).get_short_help_str(formatter.width - width - 6))
+                for name in names
+                if name in unlisted
+            ]
+            if rows:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
 
 def login_name() -> str:

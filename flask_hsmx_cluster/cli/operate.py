@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 
 import click
 
-from .. import alarms
-from ..arbiter import text as arbiter_words
-from ..errors import Finding, RequestRefused
+from ..errors import ClusterError, Finding, RequestRefused
 from ..extension import state
-from ..files import text as files_words
-from ..files.cli import print_files
-from ..replication import text as data_words
-from ..replication.cli import print_data
-from ..services import text as services_words
-from ..services.cli import print_services
+from ..peer import text as peer_words
 from ..settings import fields, parsing
 from ..settings import model as settings
 from ..text import promise as text_promise
@@ -24,6 +18,7 @@ from ..values import Json
 from ..verbs import MAINTENANCE_TIME, forced
 from . import nagios
 from .base import Time, Typed, call, checked, command, ends, int_range, login_name, print_finding, print_json, say
+from .status import print_status
 
 # ---- forming ----
 
@@ -111,23 +106,54 @@ def _print_code(answer: Json, address: str) -> None:
 @click.argument("address", type=Typed("ADDRESS[:PORT]", fields.peer))
 @click.argument("code", default="-")
 @ends
-def join(address: str, code: str, sync: Json, backup: Json | None, service: Json | None, as_json: bool) -> None:
+@click.option("--yes", is_flag=True, help="Do not ask.")
+def join(
+    address: str, code: str, sync: Json, backup: Json | None, service: Json | None, yes: bool, as_json: bool
+) -> None:
     """Join the cluster of another gateway.
+
+    This gateway's shared data is archived, and replaced with the other gateway's.
 
     ADDRESS is that gateway's address, and CODE its pairing code. Without CODE, the code is read from standard input,
     which keeps it out of the process list.
     """
+    at_terminal = sys.stdin.isatty()
+    prompted = code == "-" and at_terminal
+    if prompted:
+        click.echo("Pairing code: ", nl=False, err=True)
     if code == "-":
-        if sys.stdin.isatty():
-            click.echo("Pairing code: ", nl=False, err=True)
         code = sys.stdin.readline().strip()
     ends = {"sync": sync, "backup": backup, "service": service}
-    answer = call("join", address=address, code=code, ends={kind: end for kind, end in ends.items() if end})
+    arguments = {"address": address, "code": code, "ends": {kind: end for kind, end in ends.items() if end}}
+    if at_terminal and not yes and not as_json:
+        preview = call("join_preview", **arguments)
+        # A script that was started at a terminal passes the code. Only a warning may stop it.
+        if _print_preview(preview) and (prompted or preview["findings"]):
+            click.confirm("Replace this gateway's data and join?", abort=True, err=True)
+    elif not as_json:
+        with suppress(ClusterError):  # the join reports its own errors
+            _print_preview(call("join_preview", **arguments))
+    answer = call("join", **arguments)
     if as_json:
         return print_json(answer)
     say(f"This gateway has joined the cluster of {answer['peer']}.")
     for finding in answer["findings"]:
         print_finding(Finding(**finding), err=True)
+
+
+def _print_preview(preview: Json) -> bool:
+    """Print both gateways' shared data on the error output. Return whether any is shared."""
+    amounts = peer_words.amounts(preview)
+    if not amounts:
+        return False
+    say(peer_words.consequence(preview), err=True)
+    lines = [("", f"{preview['own']['name']} (replaced)", f"{preview['peer']['name']} (kept)"), *amounts]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for label, own, peer in lines:
+        say(f"  {label:{widths[0]}}  {own:>{widths[1]}}  {peer:>{widths[2]}}", err=True)
+    for finding in preview["findings"]:
+        print_finding(Finding(**finding), err=True)
+    return True
 
 
 @command
@@ -205,46 +231,7 @@ def status(nagios_check: bool, as_json: bool) -> None:
         nagios.report(*nagios.judge(found))
     if as_json:
         return print_json(found)
-    say(f"{words.headline(found)}.")
-    for line in filter(None, (words.since(found), " ".join(words.details(found)), words.preference_status(found))):
-        say(line)
-    say(f"This gateway: {found['node']['name']} ({found['node']['role']})")
-    if found["cluster"] is not None:
-        _print_cluster(found)
-    print_data(data_words.describe(found))
-    print_files(files_words.describe(found))
-    print_services(services_words.describe(found))
-    for alarm in alarms.by_severity(found["alarms"]):
-        say(f"{'✕' if alarm['severity'] == 'critical' else '!'} {alarm['text']} {alarm['remedy']}".rstrip())
-    if notice := words.notice(found):
-        say(notice)
-    if (step := alarms.next_step(found)) != "failover":
-        say(f"Next step: {words.step(step, found).removesuffix(' …')}")
-    return None
-
-
-def _print_cluster(found: Json) -> None:
-    ready = found["readiness"]
-    say(" ".join(["Would a failover work now?", "Yes." if ready["ready"] else "No.", *ready["reasons"]]))
-    for fault in words.faults(found):
-        say(f"✕ {fault}")
-    for vip in found["virtual_ips"]:
-        say(f"  {vip['address']} on {vip['port']}: {vip['text'] or words.reading(vip['reading'])}")
-    for path in found["paths"]:
-        details = ", ".join(
-            filter(
-                None,
-                (
-                    f"last heartbeat {words.milliseconds(path['heard_ms'])} ago",
-                    f"round trip {words.milliseconds(path['rtt_ms'])}",
-                    f"loss {path['loss_percent']:.0f} %",
-                    path["why"],
-                ),
-            )
-        )
-        say(f"  {path['name']}: {words.path_state(path['state'])} ({details})")
-    if (arbiter := arbiter_words.describe(found)) is not None:
-        say(f"{arbiter.sign} {arbiter.name}: {arbiter.text}")
+    return print_status(found)
 
 
 @command

@@ -6,15 +6,19 @@ import os
 import pwd
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 from ..agent.config import AgentConfig
 from ..errors import Finding, RequestRefused
 from ..sentence import Sentence
-from .config import Files
+from .config import Files, Tree, excluder
 from .ssh import public_key
 from .status import ACCESS_REMEDY
 
+#: Counting stops at this number of files, so that it takes a second or so.
+MAX_COUNTED_FILES = 100_000
 LOGIN_REMEDY = Sentence(
     "Install openssh-server. Give the agent's user the shell /bin/sh, and the agent's state "
     "directory as its home directory."
@@ -57,6 +61,28 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 node_name=config.node_name,
             )
             yield Finding("files_directory", text, ACCESS_REMEDY, blocking=False)
+
+
+def count_files(config: AgentConfig) -> int | None:
+    """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
+    if not config.files or not config.stated_files.trees:
+        return None
+    paths = (path for tree in config.stated_files.trees for path in _list_files(tree))
+    return sum(1 for _path in islice(paths, MAX_COUNTED_FILES))
+
+
+def _list_files(tree: Tree) -> Iterator[bytes]:
+    excluded = excluder(tree.exclude)
+    directories = [os.fsencode(tree.path)]
+    while directories:
+        with suppress(OSError), os.scandir(directories.pop()) as entries:  # check_files reports an unreadable tree
+            for entry in entries:
+                if excluded.fullmatch(entry.name):
+                    continue
+                if entry.is_dir(follow_symlinks=False):
+                    directories.append(entry.path)
+                elif entry.is_file(follow_symlinks=False):
+                    yield entry.path
 
 
 def host_key(files: Files) -> str:

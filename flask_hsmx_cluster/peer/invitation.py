@@ -12,6 +12,8 @@
     commit     digest              ->        puts the settings in force
     (puts the settings in force)
 
+A preview is a conversation of its own: ``introduce``, then ``inventory``. It does not use the code up.
+
 Before ``commit``, the only change is a prepared revision, which is dropped automatically. If the reply to ``commit`` is
 lost, the joiner repeats it. It then keeps asking with the cluster key, even after a restart:
 :meth:`.join.Joining.finish`.
@@ -44,7 +46,7 @@ from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
 from ..settings.revisions import Heads
 from ..values import Json, write
-from . import pairing
+from . import inventory, pairing
 from .rpc import NOT_UNDERSTOOD, PeerRPC
 
 log = logging.getLogger(__name__)
@@ -226,6 +228,7 @@ class Creator:
         """Answer a request of a joiner that knows the code; never raises."""
         handlers = {
             "introduce": self._introduce,
+            "inventory": self._inventory,
             "survey": self._survey,
             "layouts": self._layouts,
             "echo": self._echo,
@@ -266,6 +269,10 @@ class Creator:
         # A joiner that is already a member has lost a reply. It does not count as another gateway.
         own_facts = replace(own, in_cluster=False)
         return {"facts": own_facts.to_dict(), "settings": to_dict(heads.applied.settings), "member": member}
+
+    def _inventory(self, joiner: str, _arguments: Json) -> Json:
+        self._guest_of(joiner)
+        return dict(write(inventory.take(self._cluster.config, self._data)))
 
     def _survey(self, joiner: str, arguments: Json) -> Json:
         guest, reported = self._guest_of(joiner), arguments["database"]

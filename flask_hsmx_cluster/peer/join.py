@@ -7,6 +7,7 @@ import logging
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_address
 from typing import Any
 
@@ -28,10 +29,11 @@ from ..settings import revisions, rules
 from ..settings.model import Node, Settings, from_dict, to_dict
 from ..settings.revisions import Heads, Revision, RevisionRefused
 from ..values import Json, read, write
-from . import pairing
+from . import inventory, pairing
 from .http_client import PeerRoute, Post, parse_address
+from .inventory import Inventory
 from .invitation import Ends, with_joiner
-from .rpc import PeerRPC, Recipient, peer_facts
+from .rpc import NOT_UNDERSTOOD, PeerRPC, Recipient, peer_facts
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +46,11 @@ class _Conversation:
     """Requests inside the pairing channel, each repeated byte by byte when its answer is lost."""
 
     def __init__(self, joiner: pairing.Joiner, post: Post, route: PeerRoute, port: int, path: str) -> None:
-        self._joiner, self._post, self._route, self._port, self._path = joiner, post, route, port, path
+        self._joiner = joiner
+        self._post = post
+        self.route = route
+        self.port = port
+        self._path = path
 
     def begin(self) -> None:
         """Exchange keys."""
@@ -60,15 +66,12 @@ class _Conversation:
         try:
             return result_from_dict(read_json(answer))
         except ValueError:
-            raise PairingFailed(
-                Sentence("The other gateway's answer is invalid."),
-                Sentence("Check that both gateways run current firmware."),
-            ) from None
+            raise _invalid_answer() from None
 
     def _send(self, data: bytes, tries: int) -> bytes:
         for left in reversed(range(tries)):
             try:
-                return self._post((self._route,), self._port, self._path, data, ANSWER_TIMEOUT_S, True)
+                return self._post((self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
             except PeerUnavailable:
                 if not left:
                     raise
@@ -92,23 +95,9 @@ class Joining:
         """Join the cluster of the gateway at an address. A refusal changes neither gateway."""
         cluster = self._cluster
         with cluster.change():
-            cluster.require_unformed()
-            host, port = parse_address(address, cluster.config.http_port)
-            secret = pairing.code_hash(code)
-            cluster.become_own_machine()
-            self._check_ends(cluster.facts(cluster.heartbeat.ports()), ends)
-            channel = self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
+            channel = self._connect(address, code, ends)
             own = cluster.facts(cluster.heartbeat.ports())
-            reply = channel.ask("introduce", facts=own.to_dict(), ends=write(ends))
-            try:
-                creator = Facts.from_dict(reply["facts"])
-                settings = with_joiner(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
-                member = reply["member"] is True
-            except (KeyError, ValueError):
-                raise PairingFailed(
-                    Sentence("The other gateway's answer is invalid."),
-                    Sentence("Check that both gateways run current firmware."),
-                ) from None
+            creator, settings, member = _introduce(channel, own, ends)
             report = self._preflight(channel, own, creator, settings, member)
             if report.blocking:
                 with suppress(ClusterError):
@@ -116,11 +105,41 @@ class Joining:
                 raise ChecksFailed(report.findings)
             if self._data is not None:
                 self._data.renew_secrets()
-            self._agree(channel, settings, host, port)
+            self._agree(channel, settings, channel.route.remote, channel.port)
             for finding in report.findings:  # only warnings are left
                 cluster.store.record("preflight", "warning", finding.text, [finding.remedy])
             warnings = [finding.as_dict() for finding in report.findings]
             return {"settings": rules.masked(to_dict(settings)), "peer": creator.name, "findings": warnings}
+
+    def preview(self, address: str, code: str, ends: Ends) -> Json:
+        """Return how much shared data both gateways hold. The code stays valid for the join."""
+        cluster = self._cluster
+        with cluster.change():
+            channel = self._connect(address, code, ends)
+            facts = cluster.facts(cluster.heartbeat.ports())
+            creator, settings, _member = _introduce(channel, facts, ends)
+            own = inventory.take(cluster.config, self._data)
+            try:
+                peer = _ask_inventory(channel)
+            except (KeyError, ValueError):
+                raise _invalid_answer() from None
+            if peer.database_bytes is not None and self._data is not None:
+                own = replace(own, database_bytes=_size_of(self._data.survey(settings)))
+            return {
+                "own": own.summary(facts.name),
+                "peer": peer.summary(creator.name),
+                "findings": [finding.as_dict() for finding in inventory.check_direction(own, peer, creator.name)],
+            }
+
+    def _connect(self, address: str, code: str, ends: Ends) -> _Conversation:
+        """Check the request and this gateway, and open the pairing channel."""
+        cluster = self._cluster
+        cluster.require_unformed()
+        host, port = parse_address(address, cluster.config.http_port)
+        secret = pairing.code_hash(code)
+        cluster.become_own_machine()
+        self._check_ends(cluster.facts(cluster.heartbeat.ports()), ends)
+        return self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
 
     def _begin(self, route: PeerRoute, port: int, secret: bytes) -> _Conversation:
         """Exchange keys, and take a new node id if both gateways have the same one from a cloned image.
@@ -221,10 +240,7 @@ class Joining:
                     own.name, self._data.layouts(names), creator.name, theirs
                 )
         except (KeyError, ValueError):
-            raise PairingFailed(
-                Sentence("The other gateway's answer is invalid."),
-                Sentence("Check that both gateways run current firmware."),
-            ) from None
+            raise _invalid_answer() from None
         yield from replication_preflight.check_port(
             routes_between(settings, own.node_id, creator.node_id), there.port, creator.name
         )
@@ -241,10 +257,7 @@ class Joining:
             heard = window.result()
         peer_heard = channel.ask("echo_result").get("heard", [])
         if not isinstance(peer_heard, list):
-            raise PairingFailed(
-                Sentence("The other gateway's answer is invalid."),
-                Sentence("Check that both gateways run current firmware."),
-            )
+            raise _invalid_answer()
         return heard, [str(kind) for kind in peer_heard]
 
     def _agree(self, channel: _Conversation, settings: Settings, host: str, port: int) -> None:
@@ -323,6 +336,39 @@ class Joining:
             if peer
             else Sentence("This gateway has joined a cluster."),
         )
+
+
+def _introduce(channel: _Conversation, own: Facts, ends: Ends) -> tuple[Facts, Settings, bool]:
+    """Return the creator's facts, its settings with this gateway in them, and whether this one is a member already."""
+    reply = channel.ask("introduce", facts=own.to_dict(), ends=write(ends))
+    try:
+        creator = Facts.from_dict(reply["facts"])
+        settings = with_joiner(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
+        return creator, settings, reply["member"] is True
+    except (KeyError, ValueError):
+        raise _invalid_answer() from None
+
+
+def _ask_inventory(channel: _Conversation) -> Inventory:
+    """Return the creator's inventory. Versions 0.1.0 and 0.2.0 have none, but their survey has the tables' size."""
+    try:
+        return read(Inventory, channel.ask("inventory"))
+    except RequestRefused as error:
+        if error.message != NOT_UNDERSTOOD:
+            raise
+    reported = channel.ask("survey", database=None)["database"]
+    return Inventory(database_bytes=None if reported is None else _size_of(DatabaseFacts.from_dict(reported)))
+
+
+def _size_of(database: DatabaseFacts | None) -> int | None:
+    """Return the size of the shared tables; None if they could not be inspected."""
+    return database.shared_bytes if database and database.tables else None
+
+
+def _invalid_answer() -> PairingFailed:
+    return PairingFailed(
+        Sentence("The other gateway's answer is invalid."), Sentence("Check that both gateways run current firmware.")
+    )
 
 
 def _key(data: Any) -> Key:

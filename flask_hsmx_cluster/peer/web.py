@@ -19,6 +19,7 @@ from ..web.access import needs
 from ..web.form_fields import Ports
 from ..web.page import Answer, call, demand, http_status, page, show_message
 from ..web.port_suggestion import proposed_port
+from . import text
 
 
 def register(blueprint: Blueprint) -> None:
@@ -118,7 +119,7 @@ def join_page() -> Answer:
 
 @needs("administer")
 def join() -> Answer:
-    """Join the other gateway's cluster."""
+    """Join the other gateway's cluster. The form's button first shows which data that replaces, if any is shared."""
     ports = web_page.ports()
     form = forms.JoinForm()
     form.offer(ports)
@@ -126,8 +127,11 @@ def join() -> Answer:
         return _join_page(form, ports, 422)
     if request.form.get("action") == "check":
         return _join_page(form, ports, checklist=preflight(form, None))
+    arguments = {"address": fields.peer(form.address.data), "code": form.code.data, "ends": form.ends()}
     try:
-        answer = call("join", address=fields.peer(form.address.data), code=form.code.data, ends=form.ends())
+        if request.form.get("action") == "preview" and text.amounts(preview := call("join_preview", **arguments)):
+            return _confirmation_page(form, preview)
+        answer = call("join", **arguments)
     except AgentUnavailable:
         raise
     except ChecksFailed as error:
@@ -141,6 +145,23 @@ def join() -> Answer:
     for finding in answer["findings"]:
         show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
+
+
+def _confirmation_page(form: forms.JoinForm, preview: dict[str, Any]) -> Answer:
+    """Show both gateways' data. The page holds the pairing code, so it is not cached."""
+    ends = (field for kind in form.ends() for field in form[kind].form)
+    response = make_response(
+        page(
+            "join_confirm",
+            form=form,
+            entered=[form.address, form.code, *ends],
+            preview=preview,
+            consequence=text.consequence(preview),
+            amounts=text.amounts(preview),
+        )
+    )
+    response.headers["Cache-Control"] = "no-store"
+    return response
 
 
 def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: Any) -> tuple[str, int]:

@@ -195,8 +195,11 @@ def test_status(app: Flask, formed: FakeAgent) -> None:
 def test_status_of_the_data(app: Flask, formed: FakeAgent) -> None:
     formed.data = data_status()
     said = "Data: ✓ Every write is confirmed by both gateways.\n  WAL kept for gateway-b: 16 MB\n"
-    for text in (run(app, "status").stdout, run(app, "database", "status").stdout):
-        assert said in text and "Database: 35 MB, PostgreSQL 15.10" in text
+    row = (
+        "Data           ✓ Every write is confirmed by both gateways.\n                 WAL kept for gateway-b: 16 MB\n"
+    )
+    for text, lines in ((run(app, "status").stdout, row), (run(app, "database", "status").stdout, said)):
+        assert lines in text and "Database: 35 MB, PostgreSQL 15.10" in text
     assert "Files are not replicated" in run(app, "status").stdout
     assert answer(app, "database", "status") == formed.verb_status()["data"]
 
@@ -216,7 +219,7 @@ def test_status_of_data_that_is_not_shared(app: Flask, agent: FakeAgent) -> None
     agent.form()
     assert "flask cluster database prepare" in run(app, "database", "status").stdout
     assert answer(app, "database", "status") is None
-    assert "Data:" not in run(app, "status").stdout
+    assert "\nData " not in run(app, "status").stdout
 
 
 def test_status_alone(app: Flask, agent: FakeAgent) -> None:

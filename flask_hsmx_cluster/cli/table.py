@@ -1,0 +1,58 @@
+"""Aligned tables and colour for a terminal. In a pipe, a row stays one line without escape codes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import textwrap
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import click
+
+from ..text.status import SIGNS, Kind, visible
+
+#: A text is never wrapped narrower than this, characters.
+MIN_WIDTH = 30
+_COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
+
+
+class Row(NamedTuple):
+    """A row of a table. Without a kind, it continues the row above."""
+
+    label: str
+    kind: Kind | None
+    text: str
+
+
+def print_table(rows: Sequence[Row]) -> None:
+    """Print labels, signs and texts, each in a column."""
+    width = max((len(visible(row.label)) for row in rows), default=0)
+    for row in rows:
+        print_line(row.text, row.kind, f"{visible(row.label):{width}}  {'' if row.kind else '  '}")
+
+
+def print_line(text: str, kind: Kind | None = None, prefix: str = "", bold: bool = False) -> None:
+    """Print untrusted text after a prefix and the sign of its kind."""
+    sign = f"{SIGNS[kind]} " if kind else ""
+    indent = " " * len(prefix + sign)
+    first, *rest = _wrap(visible(text), len(indent))
+    colour = _COLOURS.get(kind or "")
+    text_colour = None if kind == "ok" else colour  # only trouble stands out
+    click.echo(prefix + _style(sign, colour, bold) + _style(first, text_colour, bold))
+    for line in rest:
+        click.echo(indent + _style(line, text_colour, bold))
+
+
+def _wrap(text: str, indent: int) -> list[str]:
+    if not sys.stdout.isatty():
+        return [text]
+    width = max(MIN_WIDTH, shutil.get_terminal_size().columns - indent)
+    return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False) or [""]
+
+
+def _style(text: str, colour: str | None, bold: bool) -> str:
+    """Return styled text. Click removes the codes again unless it writes to a terminal."""
+    unwanted = os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb"
+    return text if unwanted or not text or not (colour or bold) else click.style(text, fg=colour, bold=bold or None)

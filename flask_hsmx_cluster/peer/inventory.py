@@ -1,0 +1,79 @@
+"""How much shared data a gateway holds. Joining replaces it, so the operator sees that of both gateways first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..agent.config import AgentConfig
+from ..errors import ClusterError, Finding
+from ..files.preflight import MAX_COUNTED_FILES, count_files
+from ..replication.manager import ReplicationManager
+from ..replication.preflight import listed
+from ..replication.scope import MAX_TABLES
+from ..sentence import Sentence, joined
+from ..values import Json, Text, between, max_length, read
+
+_Count = Annotated[int, between(0, 2**62)]
+_RowCounts = Annotated[dict[Text, _Count], max_length(MAX_TABLES)]
+_OTHER_WAY = Sentence(
+    "To keep this gateway's data in use, do not join. Let the other gateway leave its cluster, create the cluster "
+    "here, and join from there."
+)
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """Each field is None if that data is not shared, or not known.
+
+    :param rows: by table.
+    :param database_bytes: the size of the shared tables. Versions 0.1.0 and 0.2.0 report nothing else.
+    """
+
+    rows: _RowCounts | None = None
+    files: _Count | None = None
+    database_bytes: _Count | None = None
+
+    def summary(self, name: str) -> Json:
+        """Return the form of the verb ``join_preview``."""
+        return {
+            "name": name,
+            "rows": None if self.rows is None else sum(self.rows.values()),
+            "files": self.files,
+            "more_files": self.files == MAX_COUNTED_FILES,
+            "database_bytes": self.database_bytes,
+        }
+
+
+def take(config: AgentConfig, data: ReplicationManager | None) -> Inventory:
+    """Count this gateway's shared rows and files."""
+    rows = None
+    if data is not None:
+        with suppress(ClusterError, ValueError):  # the checks of the join name the cause
+            rows = read(_RowCounts | None, data.count_rows())
+    return Inventory(rows, count_files(config))
+
+
+def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
+    """Warn if the joining gateway has more data than the one whose data it gets."""
+    texts = []
+    if own.rows is not None and peer.rows is not None:
+        # By table, because a long log on the other gateway would hide this gateway's vouchers.
+        if fuller := [table for table, count in own.rows.items() if count > peer.rows.get(table, 0)]:
+            texts.append(
+                Sentence(
+                    "This gateway has more rows than %(peer)s in %(tables)s.", peer=peer_name, tables=listed(fuller)
+                )
+            )
+    elif _exceeds(own.database_bytes, peer.database_bytes):
+        texts.append(Sentence("This gateway's shared tables are larger than those of %(peer)s.", peer=peer_name))
+    if _exceeds(own.files, peer.files):
+        texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
+    if texts:
+        yield Finding("joiner_has_more", joined(texts), _OTHER_WAY, blocking=False)
+
+
+def _exceeds(own: int | None, peer: int | None) -> bool:
+    return own is not None and peer is not None and own > peer

@@ -1,0 +1,81 @@
+"""The layout of ``flask cluster status`` and ``--help``."""
+
+from __future__ import annotations
+
+import click
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster.cli import base, cluster
+
+from .fake_agent import FakeAgent
+
+
+def alarm(key: str, severity: str, **fields: object) -> dict[str, object]:
+    return {"key": key, "severity": severity, "text": f"{key}.", "remedy": "Mend it.", "since_s": 3, **fields}
+
+
+def status(app: Flask, color: bool = False) -> str:
+    return app.test_cli_runner().invoke(args=["cluster", "status"], color=color).output
+
+
+def test_alarms_come_first_with_their_consequences_below_them(app: Flask, formed: FakeAgent) -> None:
+    answer = formed.verb_status()
+    answer["alarms"] = [
+        alarm("disk", "warning"),
+        alarm("degraded", "critical", cause="peer"),
+        alarm("peer", "critical", cause=None),
+        alarm("files", "warning", cause="cleared"),
+    ]
+    formed.verb_status = lambda: answer  # type: ignore[method-assign]
+    assert status(app).splitlines()[:7] == [
+        "gateway-a is active.",
+        "",
+        "✕ peer. Mend it.",
+        "  - degraded.",
+        "! disk. Mend it.",
+        "! files. Mend it.",
+        "",
+    ]
+
+
+def test_the_parts_are_a_table(app: Flask, formed: FakeAgent) -> None:
+    formed.paths_down = {"sync"}
+    printed = status(app)
+    for row in (
+        "This gateway   ✓ gateway-a (active)\n",
+        "Other gateway  ✓ gateway-b (passive)\n",
+        "Virtual IP     ✓ 10.0.0.100/24 on lan0",
+        "Heartbeats     ✕ sync: down",
+    ):
+        assert f"\n{row}" in printed
+
+
+@pytest.mark.parametrize(
+    ("terminal", "no_color", "term", "coloured"),
+    [(True, "", "xterm", True), (True, "1", "xterm", False), (True, "", "dumb", False), (False, "", "xterm", False)],
+)
+def test_only_a_terminal_gets_colour(
+    app: Flask,
+    formed: FakeAgent,
+    monkeypatch: pytest.MonkeyPatch,
+    terminal: bool,
+    no_color: str,
+    term: str,
+    coloured: bool,
+) -> None:
+    monkeypatch.setenv("NO_COLOR", no_color)
+    monkeypatch.setenv("TERM", term)
+    formed.alarms = [alarm("disk", "critical", text="Full\x1b[2J.")]
+    printed = status(app, terminal)
+    assert ("\x1b[31mFull" in printed, "\x1b" in printed) == (coloured, coloured)
+    assert "Full\\u001b[2J." in printed
+
+
+def test_help_lists_each_command_in_a_section(app: Flask, monkeypatch: pytest.MonkeyPatch) -> None:
+    sectioned = " ".join(base.SECTIONS.values()).split()
+    assert sorted(sectioned) == sorted(name for name, command in cluster.commands.items() if not command.hidden)
+    monkeypatch.setitem(cluster.commands, "nodes", click.Command("nodes", help="The host's."))
+    printed = app.test_cli_runner().invoke(args=["cluster", "--help"]).output
+    assert "Show the state:\n  status " in printed
+    assert "Other commands:\n  nodes " in printed

@@ -1,0 +1,82 @@
+"""Page and prompt show what a join replaces before it does."""
+
+from __future__ import annotations
+
+import re
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster.cli import operate
+
+from .conftest import PREFIX
+from .fake_agent import CODE, FakeAgent
+from .test_forming import JOIN
+
+WARNING = {"key": "joiner_has_more", "text": "It has more rows.", "remedy": "Do not join.", "blocking": False}
+
+
+def offer(agent: FakeAgent, warned: bool) -> None:
+    preview = {
+        "own": {"name": "gateway-a", "rows": 12345, "files": 100000, "more_files": True, "database_bytes": None},
+        "peer": {"name": "gateway-b", "rows": 7, "files": None, "more_files": False, "database_bytes": None},
+        "findings": [WARNING] * warned,
+    }
+    agent.verb_join_preview = lambda **_arguments: preview  # type: ignore[method-assign]
+
+
+@pytest.mark.parametrize("warned", [False, True])
+def test_the_page_shows_both_gateways_data_and_joins_when_confirmed(
+    client: Any, agent: FakeAgent, warned: bool
+) -> None:
+    offer(agent, warned)
+    form = client.get(f"{PREFIX}/join").text
+    assert "Joining replaces" in form and 'value="save"' not in form
+    response = client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"})
+    assert agent.settings is None
+    assert response.headers["Cache-Control"] == "no-store"
+    assert re.findall("<td>(.*?)</td>", response.text) == ["12,345", "7", "≥ 100,000", "unknown"]
+    assert ("It has more rows." in response.text) == warned
+    assert ("hsmx-primary" in response.text) != warned
+    hidden = dict(re.findall('<input type="hidden" name="(.+?)" value="(.*?)">', response.text))
+    assert client.post(f"{PREFIX}/join", data={**hidden, "action": "save"}).status_code == 303
+    assert agent.calls[-1] == ("join", dict(agent.calls)["join_preview"])
+
+
+def test_the_page_joins_at_once_if_no_data_is_shared(client: Any, agent: FakeAgent) -> None:
+    assert client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"}).status_code == 303
+    assert agent.settings is not None
+
+
+@pytest.mark.parametrize(
+    ("terminal", "arguments", "warned", "answer", "joins"),
+    [
+        (True, [], False, "n", False),
+        (True, [], True, "y", True),
+        (True, [CODE], True, "", False),
+        (True, [CODE], False, "", True),
+        (True, [CODE, "--yes"], True, "", True),
+        (False, [], True, "", True),
+    ],
+)
+def test_the_command_shows_the_data_and_asks_only_a_person(
+    app: Flask,
+    agent: FakeAgent,
+    monkeypatch: pytest.MonkeyPatch,
+    terminal: bool,
+    arguments: list[str],
+    warned: bool,
+    answer: str,
+    joins: bool,
+) -> None:
+    offer(agent, warned)
+    stdin = SimpleNamespace(isatty=lambda: terminal, readline=lambda: CODE)
+    monkeypatch.setattr(operate, "sys", SimpleNamespace(stdin=stdin))
+    command = ["cluster", "join", "192.168.254.2", *arguments, "--sync", "192.168.254.1/30@sync0"]
+    result = app.test_cli_runner().invoke(args=command, input=f"{answer}\n")
+    assert "Joining replaces this gateway's shared data with that of gateway-b" in result.stderr
+    assert re.search(r"Rows in shared tables +12,345 +7\n", result.stderr)
+    assert ("It has more rows." in result.stderr) == warned
+    assert (agent.settings is not None, result.exit_code) == (joins, 0 if joins else 1)
