@@ -30,11 +30,15 @@ def print_status(status: Json) -> None:
         _print_summary(status)
         click.echo()
     print_table([*_gateway_rows(status), *_network_rows(status), *_feature_rows(status)])
+    _print_advice(status)
+
+
+def _print_advice(status: Json) -> None:
+    notices = [words.notice(status)]
     step = alarms.next_step(status)
-    notice = words.notice(status)
-    if notice or step != "failover":
+    if any(notices) or step != "failover":
         click.echo()
-    if notice:
+    for notice in filter(None, notices):
         print_line(notice)
     if step != "failover":
         print_line(f"Next step: {words.step(step, status).removesuffix(' …')}", bold=True)
