@@ -50,6 +50,9 @@ class _Lazy(AppGroup):
     def invoke(self, ctx: click.Context) -> Any:
         return _ours().invoke(ctx)
 
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        _ours().format_commands(ctx, formatter)
+
 
 class _Both(_Lazy):
     """Passes the whole command line to one of the two, so that the host's group keeps its options and callback."""

@@ -283,6 +283,14 @@ VERBS: dict[str, Verb] = {
         Verb("create", ADMINISTER, 30, "POST create", "Create a cluster", {"settings": _SETTINGS}, signal=_SAVED),
         Verb("pairing_code", ADMINISTER, 5, "POST pairing-code", "Create a new pairing code"),
         Verb(
+            "join_preview",
+            ADMINISTER,
+            60,
+            "POST join-preview",
+            "Both gateways' rows and files, before a join replaces this gateway's",
+            {"address": text(64), "code": text(64), "ends": _ENDS},
+        ),
+        Verb(
             "join",
             ADMINISTER,
             60,

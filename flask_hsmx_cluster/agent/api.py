@@ -174,6 +174,9 @@ class AgentAPI(AgentStatus, DataVerbs):
     def pairing_code(self) -> dict[str, Any]:
         return self._creator.new_code()
 
+    def join_preview(self, address: str, code: str, ends: dict[str, Any]) -> dict[str, Any]:
+        return self._joining.preview(address, code, ends_from(ends))
+
     def join(self, address: str, code: str, ends: dict[str, Any]) -> dict[str, Any]:
         joined = self._joining.join(address, code, ends_from(ends))
         joined["findings"] += [finding.as_dict() for finding in self._path_mtu.findings()]

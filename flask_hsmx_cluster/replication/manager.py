@@ -498,6 +498,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         gateway = preflight.GatewayData(self._cluster.config.node_name, self.survey(settings))
         return list(preflight.check_own(gateway))
 
+    def count_rows(self) -> Any:
+        """Return the number of rows by shared table; None if the database is not shared.
+
+        :raises ClusterError: the database does not answer.
+        """
+        return self._ask_unformed("count_rows").get("rows") if self.notice() else None
+
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
         """Return the layouts of the named shared tables.
 

@@ -22,6 +22,7 @@ from . import (
     follow,
     identity,
     promotion,
+    row_counts,
     schema,
     stored_tables,
     subscriptions,
@@ -270,6 +271,11 @@ class Replicator:
         with connect(dsn) as connection:
             renew_secrets(connection, Path(path))
         return {}
+
+    def count_rows(self, dsn: str, scope: str) -> dict[str, Any]:
+        """Return the number of rows in each shared table."""
+        with connect(dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
+            return {"rows": row_counts.count_rows(connection, Scope.from_json(scope))}
 
     def layouts(self, dsn: str, scope: str, names: list[str]) -> dict[str, Any]:
         """Return the layouts of the named shared tables."""
@@ -583,6 +589,7 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
         replicator.forget,
         replicator.facts,
         replicator.survey,
+        replicator.count_rows,
         replicator.layouts,
         replicator.expanded_scope,
         replicator.still_shared,

@@ -9,30 +9,41 @@ from .namespace import TIMEOUT_S, LabError
 from .topology import Lab
 
 
-def form(lab: Lab, *options: str, heartbeat_ms: int = 100, ipv6: bool = True, timeout_s: float = TIMEOUT_S) -> None:
+def form(
+    lab: Lab,
+    *options: str,
+    heartbeat_ms: int = 100,
+    ipv6: bool = True,
+    timeout_s: float = TIMEOUT_S,
+    uplink: bool = False,
+) -> None:
     """Create a cluster on gateway a, join it from b, and wait until a is active and b passive.
 
     :param options: more options for ``flask cluster create``.
     :param timeout_s: for the first copy of the data, too.
+    :param uplink: connect the uplink at once, before a guest check reports that it is missing.
     """
     addresses = [f"{lab.virtual_ip}/24"] + ([f"{lab.virtual_ip6}/64"] if ipv6 else [])
     wan = [f"{lab.wan_ip}/24@wan0,off-subnet"] if lab.wan and not lab.own_wan else []
     wanted = wan + [f"{address}@lan0{lab.virtual_ip_options}" for address in addresses]
     virtual_ips = [part for one in wanted for part in ("--virtual-ip", one)]
     created = lab.a.cli("create", *virtual_ips, *ends(lab, lab.a), "--heartbeat-ms", str(heartbeat_ms), *options)
+    if uplink:
+        connect_uplink(lab, lab.a)
     join(lab, lab.b, created["code"])
     wait_for_roles(lab, active=lab.a, timeout_s=timeout_s)
 
 
-def connect_uplink(lab: Lab) -> None:
-    """Give a formed pair the WAN's address, unless it has it, and the default route."""
-    active = wait_for_roles(lab)
+def connect_uplink(lab: Lab, active: Gateway | None = None) -> None:
+    """Give a cluster the WAN's address and the default route, unless it has them."""
+    active = active or wait_for_roles(lab)
     held = active.call("settings")
     settings = held["settings"]
     if not any(one["port"] == "wan0" for one in settings["virtual_ips"]):
         settings["virtual_ips"].append({"address": f"{lab.wan_ip}/24", "port": "wan0", "off_subnet": True})
-    settings["routes"] = [*settings.get("routes", ()), {"destination": "0.0.0.0/0", "via": lab.wan_router}]
-    active.call("propose", settings=settings, base_revision=held["revision"])
+    if not any(route["destination"] == "0.0.0.0/0" for route in settings.get("routes", ())):
+        settings["routes"] = [*settings.get("routes", ()), {"destination": "0.0.0.0/0", "via": lab.wan_router}]
+        active.call("propose", settings=settings, base_revision=held["revision"])
 
 
 def join(lab: Lab, newcomer: Gateway, code: str) -> None:

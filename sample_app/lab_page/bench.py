@@ -193,8 +193,9 @@ class Bench:
 
         def work() -> None:
             try:
-                form(self.lab, ipv6=not self.lab.wan)  # a pair has two virtual IPs at most
-            except (LabError, OSError) as error:
+                # A pair has two virtual IPs at most.
+                form(self.lab, ipv6=not self.lab.wan, uplink=self.machines.internet is not None)
+            except (LabError, ClusterError, OSError) as error:
                 self._note(f"Forming failed: {str(error).splitlines()[0]}", "problem")
             else:
                 self._note("Formed a cluster: A created it, B joined with the pairing code")

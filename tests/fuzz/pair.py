@@ -47,7 +47,7 @@ class Replicator(Database):
         self._data_admin = Link(2)
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
-        if verb in ("survey", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
+        if verb in ("survey", "count_rows", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
         if verb.startswith("migration_"):
             return {"mode": "in_place", "changed": False, "revision": ""}

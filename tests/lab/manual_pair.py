@@ -98,7 +98,8 @@ class Pair:
             for part, value in (("port", port), ("address", gateway.address(port)))
         }
         page = self.open(gateway).follow("Join a cluster")
-        return page.press("Join the cluster", address=address(self.lab.other(gateway), "sync0"), code=code, **ends)
+        page = page.press("Join the cluster", address=address(self.lab.other(gateway), "sync0"), code=code, **ends)
+        return page.press("Replace the data and join") if "Replace this gateway's data?" in page.text else page
 
     def settle(self) -> None:
         """Wait until the passive gateway has all that the active one has written so far, and more."""

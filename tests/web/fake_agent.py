@@ -35,6 +35,8 @@ FAILOVER: Json = {
     "at": "2030-05-06T03:12:00+00:00",
     "failover": True,
     "takeovers": 1,
+    "rehearsal": False,
+    "user": "",
     "severity": "warning",
     "kind": "active",
     "node": "gateway-a",
@@ -318,6 +320,7 @@ class FakeAgent(RehearsalVerbs):
             "until": until,
             "lanes": lanes,
             "marks": [{**FAILOVER, "more": 0}],
+            "gaps": [],
             "last_failover": FAILOVER,
             "incidents": [FAILOVER][:limit],
             "total": 1,
@@ -406,6 +409,12 @@ class FakeAgent(RehearsalVerbs):
 
     def verb_pairing_code(self) -> Json:
         return {"code": CODE, "expires_in_s": 600}
+
+    def verb_join_preview(self, address: str, code: str, ends: Json) -> Json:
+        if code != CODE:
+            raise PairingFailed("The code is wrong or has expired.", "Ask for a new code on the first gateway.")
+        nothing = {"rows": None, "files": None, "more_files": False, "database_bytes": None}
+        return {"own": {"name": "gateway-a", **nothing}, "peer": {"name": "gateway-b", **nothing}, "findings": []}
 
     def verb_join(self, address: str, code: str, ends: Json) -> Json:
         if code != CODE:

@@ -37,8 +37,8 @@ def test_one_line_says_how_it_is(
 ) -> None:
     formed.arbiter = {**TOLD, **told}
     printed = app.test_cli_runner().invoke(args=["cluster", "status"]).output
-    assert line in printed.splitlines()
     sign, _, text = line.partition(" Arbiter: ")
+    assert f"Arbiter        {sign} {text}" in printed.splitlines()
     page = client.get(f"{PREFIX}/").text
     assert f'aria-hidden="true">{sign}</span> <strong>Arbiter:</strong>' in page
     assert text.replace("<b>", "&lt;b&gt;") in page

@@ -173,6 +173,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("leave", {"force": True}),
         ("create", {"settings": cluster_settings(paired=False)}),
         ("leave", {}),
+        ("join-preview", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
         ("join", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
         ("status", None),
         ("settings", None),

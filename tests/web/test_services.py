@@ -96,7 +96,7 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
     assert "<ended>" not in part
     assert text in unescape(re.sub("<.*?>", "", client.get(PREFIX + "/").text))
     assert text in app.test_cli_runner().invoke(args=["cluster", "services"]).output
-    assert "Services: " in app.test_cli_runner().invoke(args=["cluster", "status"]).output
+    assert "\nServices  " in app.test_cli_runner().invoke(args=["cluster", "status"]).output
 
 
 def test_nothing_is_shown_where_nothing_follows_the_role(client: Any, app: Flask, formed: FakeAgent) -> None:

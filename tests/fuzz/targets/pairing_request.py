@@ -23,6 +23,7 @@ class Fuzzed(Target):
     is_json = True
     words = (
         b"introduce",
+        b"inventory",
         b"survey",
         b"layouts",
         b"echo",
@@ -59,6 +60,7 @@ class Fuzzed(Target):
         asked: list[tuple[str, dict[str, Any]]] = [
             ("survey", {"database": database}),
             ("survey", {"database": None}),
+            ("inventory", {}),
             ("propose", {}),
             ("abort", {}),
             ("layouts", {"names": ["public.voucher"]}),
