@@ -168,7 +168,8 @@ def _port_of(name: str, rows: Sequence[Json]) -> str:
 
 def _is_due_to_maintenance(key: str, status: Json) -> bool:
     """Maintenance explains an alarm only while the other gateway serves."""
-    node, peer = status["node"], status["peer"]
+    node = status["node"]
+    peer = status["peer"]
     if peer is None or (node["role"] == "active") == (peer["role"] == "active"):
         return False
     if peer["role"] == "active":

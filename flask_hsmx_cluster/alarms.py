@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
+from .core.health.status import AlarmStatus
 from .sentence import Sentence
 
 #: Stores an event, given its kind, severity and text.
@@ -67,7 +68,8 @@ class AlarmRegistry:
     """
 
     def __init__(self, record: RecordEvent | None = None, unique: str = "key") -> None:
-        self.record, self._unique = record, unique
+        self.record = record
+        self._unique = unique
         self._lock = threading.Lock()
         self._raised: dict[str, tuple[Alarm, float]] = {}  # replaced as a whole, never changed in place
 
@@ -99,10 +101,17 @@ class AlarmRegistry:
         """Return how long an alarm has lasted; 0 if it is not raised."""
         return max(0.0, now - self._raised.get(key, (None, now))[1])
 
-    def as_dicts(self, now: float) -> list[dict[str, Any]]:
+    def as_dicts(self, now: float) -> list[AlarmStatus]:
         """Return the alarms as the verb ``status`` shows them."""
         return [
-            {**alarm.as_dict(), "since_s": round(self.age_s(key, now), 1)} for key, (alarm, _) in self._raised.items()
+            {
+                "key": alarm.key,
+                "severity": alarm.severity,
+                "text": alarm.text,
+                "remedy": alarm.remedy,
+                "since_s": round(self.age_s(key, now), 1),
+            }
+            for key, (alarm, _) in self._raised.items()
         ]
 
 
@@ -112,7 +121,7 @@ class CauseFilter:
     def __init__(self) -> None:
         self._due_at: dict[str, float] = {}  # by key; replaced as a whole, so threads need no lock
 
-    def select(self, alarms: Iterable[dict[str, Any]], now: float) -> list[dict[str, Any]]:
+    def select(self, alarms: Iterable[AlarmStatus], now: float) -> list[AlarmStatus]:
         """Return the root causes among the alarms of a status.
 
         An alarm that was selected stays so until it ends, because its absence would be taken for an all-clear.
@@ -124,7 +133,7 @@ class CauseFilter:
         self._due_at = due_at
         return [alarm for alarm in unplanned if due_at[alarm["key"]] == _SELECTED]
 
-    def _next_due_at(self, alarm: dict[str, Any], now: float) -> float:
+    def _next_due_at(self, alarm: AlarmStatus, now: float) -> float:
         due_at = self._due_at.get(alarm["key"], now)
         if alarm.get("cause") and due_at != _SELECTED:
             return now + OUTLIVE_DELAY_S
@@ -137,12 +146,12 @@ def topic(key: str) -> str:
     return TOPICS.get("_".join(words[:2])) or TOPICS.get(words[0], "events")
 
 
-def by_severity(alarms: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     """Return the alarms of a status with the critical ones first."""
     return sorted(alarms, key=lambda alarm: alarm["severity"] != "critical")
 
 
-def root_causes(alarms: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     """Return the alarms of a status that follow from no other, the critical ones first.
 
     In a status, an alarm's ``cause`` is the key of the root cause that it follows from, or None. An agent of version
@@ -151,9 +160,10 @@ def root_causes(alarms: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     return by_severity(alarm for alarm in alarms if not alarm.get("cause"))
 
 
-def next_step(status: dict[str, Any]) -> str:
+def next_step(status: Mapping[str, Any]) -> str:
     """Return the one action or topic that helps most now."""
-    node, peer = status["node"], status["peer"]
+    node = status["node"]
+    peer = status["peer"]
     causes = root_causes(status["alarms"])
     topics = [topic(alarm["key"]) for alarm in causes]
     critical = [topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
@@ -178,7 +188,7 @@ def next_step(status: dict[str, Any]) -> str:
     return next(iter(topics), "failover" if status["readiness"]["ready"] else "events")
 
 
-def _step_without_peer(status: dict[str, Any]) -> str:
+def _step_without_peer(status: Mapping[str, Any]) -> str:
     """Return the next step while the other gateway is silent. Replacing it gives up whatever only it has."""
     ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
     if "stale_wait" in ages:

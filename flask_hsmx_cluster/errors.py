@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
-from typing import ClassVar
+from dataclasses import dataclass
+from typing import ClassVar, TypedDict
 
 from .sentence import Sentence
 
@@ -198,6 +198,16 @@ def _clipped(values: Values) -> Values:
     }
 
 
+class FindingJson(TypedDict):
+    """A :class:`Finding` on the control socket and in the REST API."""
+
+    key: str
+    text: str
+    remedy: str
+    field: str
+    blocking: bool
+
+
 @dataclass(frozen=True)
 class Finding:
     """One thing that a check found.
@@ -215,8 +225,8 @@ class Finding:
     field: str = ""
     blocking: bool = True
 
-    def as_dict(self) -> dict[str, object]:
-        return asdict(self)
+    def as_dict(self) -> FindingJson:
+        return FindingJson(key=self.key, text=self.text, remedy=self.remedy, field=self.field, blocking=self.blocking)
 
 
 def blocking_first(findings: Iterable[Finding]) -> list[Finding]:
@@ -258,7 +268,8 @@ def cause_of(error: BaseException) -> str:
         return _CAUSES[errno.ENOMEM]
     if error.args and isinstance(error.args[0], Sentence):
         return error.args[0]
-    kind, message = type(error).__name__, str(error).strip().partition("\n")[0]
+    kind = type(error).__name__
+    message = str(error).strip().partition("\n")[0]
     if "Timeout" in kind:  # subprocess and database drivers have classes of their own
         return _TIMED_OUT
     if not message or isinstance(error, LookupError | TypeError | AttributeError | AssertionError):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .control import ControlClient
+from .core.rpc.client import ControlClient
 from .values import Json
 
 

@@ -65,7 +65,9 @@ class HookRunner:
     """
 
     def __init__(self, app: Flask, registered: Sequence[Registered], connection: socket.socket) -> None:
-        self._app, self._registered, self._connection = app, registered, connection
+        self._app = app
+        self._registered = registered
+        self._connection = connection
         self._under_way: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
 
     def serve(self) -> None:
@@ -97,7 +99,8 @@ class HookRunner:
         error = ""
         try:
             with self._app.app_context():
-                function, change = self._registered[message["number"]].function, message["told"]
+                function = self._registered[message["number"]].function
+                change = message["told"]
                 assert function is not None
                 if (function() if change is None else function(RoleChange(**change))) is False:
                     error = Sentence("it returned False")

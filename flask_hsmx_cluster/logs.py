@@ -119,7 +119,8 @@ class ErrorsOnce(logging.Filter):
             return False
         self._seen[key] = now, 0
         if more:
-            record.msg, record.args = f"{record.getMessage()} (repeated {more} times since the last entry)", ()
+            record.msg = f"{record.getMessage()} (repeated {more} times since the last entry)"
+            record.args = ()
         return True
 
 
@@ -131,9 +132,13 @@ class Trouble:
     """
 
     def __init__(self, log: logging.Logger, over: str, level: int = logging.INFO) -> None:
-        self._log, self._over, self._usual = log, over, level
+        self._log = log
+        self._over = over
+        self._usual = level
         self._causes: set[str] = set()
-        self._times, self._since, self._level = 0, 0.0, level
+        self._times = 0
+        self._since = 0.0
+        self._level = level
 
     def failed(self, text: str, unexpected: bool = False) -> None:
         """Record a failure.
@@ -143,7 +148,8 @@ class Trouble:
         """
         cause = _cause(text)
         if not self._times:
-            self._since, self._level = time.monotonic(), self._usual
+            self._since = time.monotonic()
+            self._level = self._usual
         self._times += 1
         if cause in self._causes or len(self._causes) >= MAX_CAUSES:
             return

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
+from .core.health.status import ProofState, ProofStatus, ReadinessStatus
 from .sentence import Sentence
-from .values import Json, between
+from .values import between, write
 
-State = Literal["proven", "failed", "unknown"]
 #: An observation counts for this long, unless its part states another age, s.
 MAX_AGE_S = 30.0
 #: A failover on request waits this long for the proofs, s.
@@ -55,7 +55,7 @@ class Evidence:
     key: str
     gateway: str
     subject: str
-    state: State
+    state: ProofState
     text: str
     age_s: Annotated[float, between(0, 1e10)] | None
 
@@ -79,7 +79,7 @@ class Readiness:
         lines = [line for state in ("failed", "unknown") for line in self.evidence if line.state == state]
         return list(dict.fromkeys(line.reason() for line in lines))
 
-    def as_dict(self) -> Json:
+    def as_dict(self) -> ReadinessStatus:
         """Return the key ``readiness`` of the status."""
-        proofs = [dict(vars(line)) for line in self.evidence]
+        proofs: list[ProofStatus] = write(self.evidence)
         return {"ready": self.ready, "reasons": self.reasons(), "proofs": proofs}

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Literal
 
-from .control import ControlClient
+from .core.rpc.client import ControlClient
 from .errors import ClusterError, RequestRefused
 from .linux.clock import boot_time_s
 

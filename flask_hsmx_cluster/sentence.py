@@ -27,7 +27,8 @@ class Sentence(str):
     def __new__(cls, key: str, /, **values: object) -> Sentence:
         texts = {name: str(value) for name, value in values.items()}
         self = super().__new__(cls, key % texts)
-        self.key, self.values = key, texts
+        self.key = key
+        self.values = texts
         return self
 
     def __getnewargs_ex__(self) -> tuple[tuple[str], dict[str, str]]:
@@ -58,7 +59,8 @@ def printable_only(text: str, replacement: str = "") -> str:
 
 def keys_in(data: object) -> dict[str, Any]:
     """Return the key and the values of each sentence in JSON-like data, by its English text."""
-    keys, waiting = {}, [data]
+    keys = {}
+    waiting = [data]
     for item in waiting:
         if isinstance(item, Sentence):
             keys[str(item)] = [item.key, item.values]
@@ -68,7 +70,7 @@ def keys_in(data: object) -> dict[str, Any]:
     return keys
 
 
-def with_keys(message: dict[str, Any]) -> dict[str, Any]:
+def with_keys(message: Mapping[str, object]) -> Mapping[str, object]:
     """Return a message with the keys of its sentences, ready for JSON."""
     keyed = {**message, "sentences": keys_in(message)}
     return keyed if keyed["sentences"] and len(json.dumps(keyed, default=str)) <= MAX_SIZE else message

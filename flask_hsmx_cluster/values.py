@@ -5,15 +5,17 @@
     aliases: Annotated[tuple[Alias, ...], max_length(2000), OMIT_DEFAULT] = ()
 
 A function in an ``Annotated`` hint replaces the reader of that field.
-Unknown keys are dropped, because a newer peer may send more. A dataclass can set ``refuses_unknown_keys``.
+Unknown keys are dropped, because a newer peer may send more. A dataclass can set ``refuses_unknown_keys``. A
+``TypedDict`` that is passed on to pages or programs can be declared with :func:`keeps_unknown_keys`.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping
-from dataclasses import MISSING, dataclass, fields
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import MISSING, dataclass, field, fields
 from enum import EnumType
 from functools import cache, reduce
 from ipaddress import (
@@ -30,7 +32,7 @@ from ipaddress import (
 from itertools import cycle
 from operator import or_
 from socket import AF_INET, inet_ntoa, inet_pton
-from types import NoneType
+from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
@@ -38,6 +40,7 @@ from typing import (
     NotRequired,
     Self,
     TypeVar,
+    Union,
     get_args,
     get_origin,
     get_type_hints,
@@ -48,6 +51,7 @@ from typing import (
 from .errors import ConfigError, cause_of
 
 T = TypeVar("T")
+_Record = TypeVar("_Record", bound=type)
 Json = dict[str, Any]
 Address = IPv4Address | IPv6Address
 Interface = IPv4Interface | IPv6Interface
@@ -64,33 +68,55 @@ REQUIRED = object()
 
 @dataclass(frozen=True)
 class Constraint:
-    """A condition in an ``Annotated`` hint. It is tested on the JSON data, so an oversized list is never converted."""
+    """A condition in an ``Annotated`` hint. It is tested on the JSON data, so an oversized list is never converted.
+
+    :param keywords: the same condition in a JSON Schema.
+    """
 
     test: Callable[[Any], object]
     expected: str
+    keywords: Mapping[str, object] = field(default_factory=dict, compare=False)
 
 
 def max_length(limit: int) -> Constraint:
-    return Constraint(lambda data: len(data) <= limit, f"a length of at most {limit}")
+    return Constraint(lambda data: len(data) <= limit, f"a length of at most {limit}", {"maxLength": limit})
 
 
 def printable(limit: int) -> Constraint:
     expected = f"a printable text of at most {limit} characters"
-    return Constraint(lambda data: len(data) <= limit and str.isprintable(data), expected)
+    return Constraint(lambda data: len(data) <= limit and str.isprintable(data), expected, {"maxLength": limit})
 
 
 def between(lowest: float, highest: float) -> Constraint:
-    return Constraint(lambda data: lowest <= data <= highest, f"a number from {lowest} to {highest}")
+    expected = f"a number from {lowest} to {highest}"
+    return Constraint(lambda data: lowest <= data <= highest, expected, {"minimum": lowest, "maximum": highest})
 
 
-def one_of(*choices: str) -> Constraint:
-    return Constraint(choices.__contains__, f"one of {', '.join(choices)}")
+def one_of(*choices: object) -> Constraint:
+    return Constraint(choices.__contains__, f"one of {', '.join(map(str, choices))}", {"enum": list(choices)})
 
 
 def matches(pattern: str) -> Constraint:
-    return Constraint(lambda data: re.fullmatch(pattern, data, re.ASCII), f"the form {pattern}")
+    anchored = pattern if pattern.startswith("^") else f"^(?:{pattern})$"
+    return Constraint(lambda data: re.fullmatch(pattern, data, re.ASCII), f"the form {pattern}", {"pattern": anchored})
 
 
+def named(name: str) -> Callable[[_Record], _Record]:
+    """Decorator: the OpenAPI document lists this type under a name. Generated clients use it, so it never changes."""
+    return lambda record: _set_option(record, "schema_name", name)
+
+
+def keeps_unknown_keys(record: _Record) -> _Record:
+    """Decorator: :func:`read` leaves the undeclared keys of this ``TypedDict`` in place."""
+    return _set_option(record, "unknown_keys_are_kept", True)
+
+
+def _set_option(record: _Record, option: str, value: object) -> _Record:
+    setattr(record, option, value)  # the body of a TypedDict may hold only fields
+    return record
+
+
+NOT_EMPTY = Constraint(bool, "at least one item", {"minItems": 1})
 Text = Annotated[str, printable(128)]
 Integer = Annotated[int, between(-MAX_INTEGER, MAX_INTEGER)]
 Count = Annotated[int, between(0, MAX_INTEGER - 1)]
@@ -161,7 +187,7 @@ def _written(cls: Any) -> list[tuple[str, object]]:
     """Return the name of each field, with the value at which it is omitted."""
     hints = get_type_hints(cls, include_extras=True)
     return [
-        (field.name, field.default if OMIT_DEFAULT in get_args(hints[field.name]) else MISSING) for field in fields(cls)
+        (entry.name, entry.default if OMIT_DEFAULT in get_args(hints[entry.name]) else MISSING) for entry in fields(cls)
     ]
 
 
@@ -185,8 +211,9 @@ _PARSERS: dict[Any, _Reader] = {
 
 @cache
 def _reader(hint: Any) -> _Reader:
-    origin, args = get_origin(hint), get_args(hint)
-    if hint is Any:
+    origin = get_origin(hint)
+    args = get_args(hint)
+    if hint in (Any, object):
         return lambda data: data
     if hint is str:
         return lambda data: data if isinstance(data, str) else _refuse("a text")
@@ -198,18 +225,35 @@ def _reader(hint: Any) -> _Reader:
         read_text = _reader(Text)
         return lambda data: parse(read_text(data))
     if origin is Literal:
-        return _constrained(_reader(str), one_of(*args))
+        return _constrained(_reader(args[0].__class__), one_of(*args))
     if origin in (Annotated, NotRequired):
         base = next(filter(callable, args[1:]), None) or _reader(args[0])
         return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), base)
-    if origin in (tuple, list):
-        return _sequence(origin, args)
+    if origin in (tuple, list, Sequence):
+        return _sequence(tuple if origin is tuple else list, args)
     if origin in (dict, Mapping):
         return _mapping(*map(_reader, args))
     if NoneType in args:
         read_value = _reader(reduce(or_, (arg for arg in args if arg is not NoneType)))
         return lambda data: None if data is None else read_value(data)
+    if origin in (Union, UnionType):
+        return _first_fit([_reader(choice) for choice in args])
     return _record(hint)
+
+
+def is_written_as_text(hint: object) -> bool:
+    """Return whether the JSON form of a type other than ``str`` is a text, as that of an address is."""
+    return isinstance(hint, EnumType) or hint in _PARSERS
+
+
+def _first_fit(readers: list[_Reader]) -> _Reader:
+    def read_choice(data: Any) -> Any:
+        for read_value in readers[:-1]:
+            with suppress(ValueError):
+                return read_value(data)
+        return readers[-1](data)
+
+    return read_choice
 
 
 def _constrained(read_value: _Reader, constraint: Constraint) -> _Reader:
@@ -239,23 +283,29 @@ def _mapping(read_key: _Reader, read_item: _Reader) -> _Reader:
     return lambda data: {read_key(key): _at(key, read_item, item) for key, item in _object(data).items()}
 
 
+def fields_of(record: Any) -> tuple[dict[str, object], set[str]]:
+    """Return the type hint of each field of a dataclass or TypedDict, and the names of the required fields."""
+    hints = get_type_hints(record, include_extras=True)
+    if is_typeddict(record):  # __required_keys__ overlooks NotRequired in postponed annotations
+        return hints, {name for name in record.__required_keys__ if get_origin(hints[name]) is not NotRequired}
+    required = {entry.name for entry in fields(record) if entry.default is entry.default_factory is MISSING}
+    return hints, required | {name for name, hint in hints.items() if REQUIRED in get_args(hint)}
+
+
 def _record(cls: Any) -> _Reader:
     """Return the reader of a dataclass or TypedDict."""
-    hints = get_type_hints(cls, include_extras=True)
-    if not is_typeddict(cls):
-        required = {field.name for field in fields(cls) if field.default is field.default_factory is MISSING}
-        required |= {name for name, hint in hints.items() if REQUIRED in get_args(hint)}
-    else:  # __required_keys__ overlooks NotRequired in postponed annotations
-        required = {name for name in cls.__required_keys__ if get_origin(hints[name]) is not NotRequired}
+    hints, required = fields_of(cls)
     readers = {name: _reader(hint) for name, hint in hints.items()}
-    closed = getattr(cls, "refuses_unknown_keys", False)
+    refuses_unknown = getattr(cls, "refuses_unknown_keys", False)
+    keeps_unknown = getattr(cls, "unknown_keys_are_kept", False)
 
     def read_record(data: Any) -> Any:
         if not _object(data).keys() >= required:
             _refuse(f"the key {min(required - data.keys())}")
-        if closed and (unknown := data.keys() - readers):
+        if refuses_unknown and (unknown := data.keys() - readers):
             _refuse(f"no key {min(map(str, unknown))!r:.40}")
-        return cls(**{name: _at(name, readers[name], item) for name, item in data.items() if name in readers})
+        known = {name: _at(name, readers[name], item) for name, item in data.items() if name in readers}
+        return {**data, **known} if keeps_unknown else cls(**known)
 
     return read_record
 

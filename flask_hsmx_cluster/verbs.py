@@ -164,7 +164,8 @@ _HOW_TO_SAVE = {
 }
 _FORCE = BOOLEAN.optional(description="Fail over although the cluster is not ready.")
 _SAVED = ("settings_saved", "revision")
-VIEW, ADMINISTER = False, True
+VIEW = False
+ADMINISTER = True
 
 VERBS: dict[str, Verb] = {
     verb.name: verb

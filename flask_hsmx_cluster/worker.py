@@ -12,21 +12,35 @@ import os
 import socket
 import sys
 import threading
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from . import logs
-from .errors import ClusterError
+from .core.rpc.dispatch import Dispatcher
+from .core.rpc.request import WorkerRequest
+from .errors import ClusterError, cause_of
 from .sentence import Sentence, with_keys
 
 log = logging.getLogger(__name__)
 #: Descriptors of the two sockets and the log level, in a worker's environment.
-DESCRIPTORS, LOG_LEVEL = "HSMX_AGENT_FDS", logs.LEVEL
+DESCRIPTORS = "HSMX_AGENT_FDS"
+LOG_LEVEL = logs.LEVEL
 #: Longest line either way, bytes; a worker sends none that is longer.
 LONGEST_LINE = 4 * 1024 * 1024
 #: ``-m`` looks into the present directory first: a firmware's own ``code.py`` or ``queue.py`` would be taken for
 #: Python's. A package that is not installed may be found there only.
 _INSTALLED = Path(__file__).parents[1].name in ("site-packages", "dist-packages")
+
+
+class Answer(TypedDict):
+    """The message that answers a request. It has ``result`` if it is ``ok``, else ``error``."""
+
+    id: int
+    verb: str
+    ok: bool
+    result: NotRequired[object]
+    error: NotRequired[Mapping[str, object]]
 
 
 class AgentSocket:
@@ -49,7 +63,7 @@ class AgentSocket:
             return None
         return json.loads(line) if line.endswith(b"\n") else None
 
-    def write(self, message: dict[str, Any]) -> None:
+    def write(self, message: Mapping[str, object]) -> None:
         """Send a message; in place of an answer that is too long for the agent, why there is none."""
         line = json.dumps(with_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
@@ -59,6 +73,32 @@ class AgentSocket:
             line = json.dumps(reply).encode()
         with self._lock:
             self._socket.sendall(line + b"\n")
+
+
+class WorkerDispatcher(Dispatcher[WorkerRequest[Any]]):
+    """Answers the agent's requests with the methods of these objects."""
+
+    def __init__(self, *owners: object) -> None:
+        super().__init__(WorkerRequest, *owners)
+
+    def serve(self, agent: AgentSocket) -> None:
+        """Answer each request on a socket until the agent has gone."""
+        while (message := agent.read()) is not None:
+            agent.write(self.answer(message))
+
+    def answer(self, message: dict[str, Any]) -> Answer:
+        """Return the message that answers a request. It never raises."""
+        try:
+            result = self.dispatch(self.read(message["verb"], message["arguments"]))
+        except Exception as error:
+            if not isinstance(error, ClusterError):
+                log.exception("The request %s has failed", message["verb"])
+            return {"id": message["id"], "verb": message["verb"], "ok": False, "error": self.explain(error).as_dict()}
+        return {"id": message["id"], "verb": message["verb"], "ok": True, "result": result or {}}
+
+    def explain(self, error: Exception) -> ClusterError:
+        """Return the error that the agent gets for an exception."""
+        return error if isinstance(error, ClusterError) else ClusterError(cause_of(error)[:300])
 
 
 def sockets_to_agent() -> tuple[AgentSocket, AgentSocket]:

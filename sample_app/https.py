@@ -25,7 +25,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 #: Certificate and key, as installed; and the certificate that was there when the machine started.
-INSTALLED, IN_FORCE = "https.pem", "https-in-force.pem"
+INSTALLED = "https.pem"
+IN_FORCE = "https-in-force.pem"
 #: The certificate that a gateway makes for itself at its first start is good for so many days.
 FIRST_DAYS = 90
 #: Longest certificate with its chain and key, bytes.

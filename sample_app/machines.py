@@ -109,7 +109,8 @@ class Machines:
         self._daemons.clear()
 
     def _site(self, gateway: Gateway, internet: Internet) -> Site:
-        outside, leases = self.lab.outside, gateway.files / "leases" if gateway.sshd else gateway.state
+        outside = self.lab.outside
+        leases = gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(
             port="lan0",
             address=self.lab.virtual_ip,

@@ -71,7 +71,9 @@ class Tour:
 
     def run(self, say: Callable[[str], None]) -> list[Step]:
         """Do every step; after one that failed the rest is left out."""
-        a, b, faults = self.lab.a, self.lab.b, self.lab.faults
+        a = self.lab.a
+        b = self.lab.b
+        faults = self.lab.faults
         say("form the cluster: `flask cluster create` on gateway A, `flask cluster join` on gateway B")
         if not self._form(say):
             return self.steps
@@ -91,7 +93,8 @@ class Tour:
         return self.steps
 
     def _form(self, say: Callable[[str], None]) -> bool:
-        problem, stay = "", None
+        problem = ""
+        stay = None
         try:
             form(self.lab, ipv6=False)
             self._expect(self.lab.a, both=True)

@@ -80,7 +80,8 @@ class Authority:
 def command(directory: Path, authority: Authority, address: str, port: int = 2379, peer_port: int = 2380) -> list[str]:
     """Return the command of an etcd that keeps its data in a directory, and talks to whom the authority knows."""
     certificate, key = authority.certify("etcd", address)
-    url, peers = f"https://{address}:{port}", f"http://127.0.0.1:{peer_port}"
+    url = f"https://{address}:{port}"
+    peers = f"http://127.0.0.1:{peer_port}"
     return [
         PROGRAM,
         "--name",
@@ -116,7 +117,8 @@ class LabArbiter:
     """
 
     def __init__(self, lab: Lab, directory: Path) -> None:
-        self._lab, self._directory = lab, directory
+        self._lab = lab
+        self._directory = directory
         self._authority = Authority(directory)
         self._process: subprocess.Popen[bytes] | None = None
         self._kept_away: set[Gateway] = set()

@@ -5,25 +5,21 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import ActiveStatus, NodeStatus, PeerStatus
+from ..core.node import api
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
-from ..values import Json, between, max_length, read
 
 #: How long an answer is used, and how long until a failed request is repeated, s.
-KEPT_S, RETRY_S = 60.0, 10.0
+KEPT_S = 60.0
+RETRY_S = 10.0
 #: How long the status waits for the first answer of a term, s.
 WAIT_S = 0.25
-
-
-@dataclass(frozen=True)
-class _Answer:
-    term: int
-    since_s: Annotated[float, between(0, 1e10)]
-    why: Annotated[str, max_length(500)]
 
 
 class _Known(NamedTuple):
@@ -41,16 +37,16 @@ class ActiveGateway:
     :param snapshot: returns the heartbeat's part of the status.
     """
 
-    def __init__(self, rpc: PeerRPC, snapshot: Callable[[], Json]) -> None:
-        self._rpc, self._snapshot = rpc, snapshot
+    def __init__(self, rpc: PeerRPC, snapshot: Callable[[], Snapshot]) -> None:
+        self._rpc = rpc
+        self._snapshot = snapshot
         self._lock = threading.Lock()
         self._known = _Known()
-        rpc.handle("active", self._on_active)
 
-    def status(self, node: Json, peer: Json | None) -> Json | None:
+    def status(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
         """Return the key ``active`` of the status. ``since_s`` is None while the other gateway has not answered."""
         if node["role"] == "active":
-            return {key: node[key] for key in ("id", "name", "since_s", "why")}
+            return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
         if peer is None or peer["role"] != "active":
             return None
         known = self._about((peer["id"], peer["term"])) if peer.get("term") else _Known()
@@ -70,12 +66,14 @@ class ActiveGateway:
         return latest if (latest := self._known).term == term else known
 
     def _ask(self, term: tuple[str, int]) -> None:
-        with suppress(ClusterError, ValueError):  # it is unreachable, or version 0.1.0
-            answer, now = read(_Answer, self._rpc.ask("active", timeout_s=2.0)), boot_time_s()
+        with suppress(ClusterError):  # it is unreachable, or version 0.1.0
+            answer = self._rpc.send(api.GetActiveTerm())
+            now = boot_time_s()
             with self._lock:
                 if self._known.term == term and answer.term == term[1]:
                     self._known = _Known(term, now + KEPT_S, now - answer.since_s, answer.why)
 
-    def _on_active(self, _sender: str, _arguments: Json) -> Json:
+    @handles(api.GetActiveTerm)
+    def get_active_term(self) -> api.ActiveTerm:
         node = self._snapshot()["node"]
-        return {"term": node["term"] if node["role"] == "active" else 0, "since_s": node["since_s"], "why": node["why"]}
+        return api.ActiveTerm(node["term"] if node["role"] == "active" else 0, node["since_s"], node["why"])

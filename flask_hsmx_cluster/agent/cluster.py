@@ -5,30 +5,27 @@ from __future__ import annotations
 import logging
 import secrets
 import threading
-import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
+from ..core.health.status import PathStatus
+from ..core.settings.keys import Key
 from ..errors import ClusterError, Replaced, RequestRefused
-from ..files.preflight import host_key
-from ..firewall.nft_table import NftTable, sources_of
-from ..firewall.rules import Service, services
 from ..heartbeat import topology
 from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.topology import Key, Membership
+from ..heartbeat.topology import Membership
 from ..interfaces import config as interfaces_config
 from ..interfaces.own_addresses import Addresses, AddressSetter, OwnAddresses
-from ..preflight.checks import MIN_PROTOCOL, Facts
-from ..preflight.cloned_image import digest
 from ..sentence import Sentence
-from ..settings.revisions import Heads, drop_prepared
+from ..settings.model import Node, Settings
+from ..settings.revisions import RevisionState, drop_prepared
 from ..version import PROTOCOL, __version__
 from .config import AgentConfig
 from .store.sqlite import StoreError
-from .store.store import NodeStore, PeerFacts, machine_id
+from .store.store import NodeStore, PeerInfo, machine_id
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +34,16 @@ CHANGE_TIMEOUT_S = 2.0
 
 #: The kind of port whose MAC identifies the machine. Virtual devices have random MACs, or the same on both gateways.
 _CARD = "ethernet"
+
+
+class PeerAddressListener(Protocol):
+    """Learns from which addresses the other gateway will send, before its packets arrive."""
+
+    def follow_settings(self, coming: RevisionState | None) -> None:
+        """The settings in force have changed, or these are about to be applied."""
+
+    def expect_addresses(self, addresses: Sequence[str]) -> None:
+        """The other gateway is about to probe from addresses that are in no settings yet."""
 
 
 class Cluster:
@@ -55,7 +62,7 @@ class Cluster:
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
         self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", setter)
-        self.table = NftTable(config.firewall == "table", store.record)
+        self.address_listeners: list[PeerAddressListener] = []
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False
         self._copied = False  # like ``foreign``, but also outside of a cluster
@@ -68,9 +75,10 @@ class Cluster:
 
     def identify(self) -> None:
         """Find out whether this machine is the one that the node store belongs to."""
-        former, self._copied = self.foreign, not self.store.identify(self._machine_id(), self._macs())
+        former = self.foreign
+        self._copied = not self.store.identify(self.machine_id(), self._macs())
         # An agent may have run in the firmware image. That matters only for a cluster member.
-        member = self.store.heads() is not None or self.store.joining() is not None
+        member = self.store.revision_state() is not None or self.store.joining() is not None
         self.foreign = self._copied and member
         if self.foreign and not former:
             self.store.record(
@@ -87,10 +95,10 @@ class Cluster:
 
     def renew_identity(self) -> None:
         """Give this gateway another node id; it is in no cluster."""
-        self.store.reset_identity(self._machine_id(), self._macs())
+        self.store.reset_identity(self.machine_id(), self._macs())
         self.foreign = self._copied = False
 
-    def _machine_id(self) -> str:
+    def machine_id(self) -> str:
         return machine_id(Path(self.config.state_dir))
 
     def _macs(self) -> dict[str, str]:
@@ -106,32 +114,49 @@ class Cluster:
 
     # -- state ------------------------------------------------------------------------------------------------
 
-    def heads(self) -> Heads | None:
+    def revision_state(self) -> RevisionState | None:
         """Return the settings revisions, or None outside of a cluster."""
-        return None if self.foreign else self.store.heads()
+        return None if self.foreign else self.store.revision_state()
 
-    def require_heads(self) -> Heads:
+    def require_revision_state(self) -> RevisionState:
         """Return the settings revisions.
 
         :raises RequestRefused: this gateway is not in a cluster.
         """
-        heads = self.heads()
-        if heads is None:
+        revision_state = self.revision_state()
+        if revision_state is None:
             raise RequestRefused(
                 Sentence("This gateway is not in a cluster."), Sentence("Create a cluster, or join one.")
             )
-        return heads
+        return revision_state
+
+    def settings(self) -> Settings | None:
+        """Return the settings in force, or None outside of a cluster."""
+        revision_state = self.revision_state()
+        return revision_state.applied.settings if revision_state else None
+
+    def require_settings(self) -> Settings:
+        """Return the settings in force.
+
+        :raises RequestRefused: this gateway is not in a cluster.
+        """
+        return self.require_revision_state().applied.settings
+
+    def peer(self) -> Node | None:
+        """Return the other gateway as the settings in force name it; None if there is none."""
+        settings = self.settings()
+        return settings.peer_of(self.node_id) if settings else None
 
     def require_unformed(self) -> None:
         """Raise :class:`RequestRefused` if this gateway is in a cluster."""
-        if self.heads() is not None:
+        if self.revision_state() is not None:
             raise RequestRefused(
                 Sentence("This gateway is in a cluster already."), Sentence("Leave that cluster first.")
             )
 
-    def has_peer(self, heads: Heads) -> bool:
+    def has_peer(self, revision_state: RevisionState) -> bool:
         """Whether there is another gateway in the cluster."""
-        return heads.applied.settings.peer_of(self.node_id) is not None
+        return revision_state.applied.settings.peer_of(self.node_id) is not None
 
     def is_peer_address(self, address: str, loopback: bool = True) -> bool:
         """Return whether requests of the other gateway may come from here: its link addresses in the settings in
@@ -145,8 +170,9 @@ class Cluster:
         asker = getattr(asker, "ipv4_mapped", None) or asker
         if asker.is_loopback:
             return loopback
-        heads, joining = self.heads(), self.store.joining()
-        revisions = [heads.applied, heads.prepared, heads.there] if heads else []
+        revision_state = self.revision_state()
+        joining = self.store.joining()
+        revisions = [revision_state.applied, revision_state.prepared, revision_state.there] if revision_state else []
         revisions += [joining[0]] if joining else []
         return any(
             end.address.ip == asker
@@ -157,7 +183,7 @@ class Cluster:
             if node_id != self.node_id
         )
 
-    def best_first(self, kinds: Iterable[str], paths: Iterable[Mapping[str, Any]]) -> list[str]:
+    def best_first(self, kinds: Iterable[str], paths: Iterable[PathStatus]) -> list[str]:
         """Return kinds of links in the order in which to try them: sound ones, MTU black holes, silent ones.
 
         :param paths: the heartbeat's, as its snapshot has them.
@@ -187,23 +213,23 @@ class Cluster:
         return not set(keys).isdisjoint(self.store.retired_keys())
 
     def membership(
-        self, heads: Heads | None = None, keys: Sequence[Key] = (), claim: bool = False
+        self, revision_state: RevisionState | None = None, keys: Sequence[Key] = (), claim: bool = False
     ) -> Membership | None:
         """Return the membership for the heartbeat loop; None outside of a cluster, or after a replacement."""
-        heads = heads or self.heads()
+        revision_state = revision_state or self.revision_state()
         keys = tuple(keys) or self.store.keys()
-        if heads is None or self._retired(keys):
+        if revision_state is None or self._retired(keys):
             return None
         known = (*self.store.keys(), *self.store.retired_keys())
         return Membership(
             node_id=self.node_id,
-            settings=heads.applied.settings,
-            revision=heads.applied.number,
+            settings=revision_state.applied.settings,
+            revision=revision_state.applied.number,
             keys=keys,
             claim=claim,
-            digest=heads.applied.digest,
+            digest=revision_state.applied.digest,
             retired=tuple(key for key in known if key not in keys),
-            there=heads.there.settings if heads.there else None,
+            there=revision_state.there.settings if revision_state.there else None,
         )
 
     # -- changes ----------------------------------------------------------------------------------------------
@@ -223,7 +249,9 @@ class Cluster:
         finally:
             self._change_lock.release()
 
-    def put_in_force(self, heads: Heads, keys: Sequence[Key] | None = None, claim: bool = False) -> None:
+    def apply_settings(
+        self, revision_state: RevisionState, keys: Sequence[Key] | None = None, claim: bool = False
+    ) -> None:
         """Apply settings to the kernel, then store them. Roll back if either fails.
 
         New own addresses are added before sockets bind to them. Old ones are removed afterwards.
@@ -231,13 +259,13 @@ class Cluster:
         :raises ClusterError: the settings were refused.
         """
         former = self.membership()
-        if self.table.wanted:
-            self.keep_table(heads)  # before packets arrive from new addresses
-        wanted = interfaces_config.stated(heads.applied.settings.interfaces, self.node_id)
+        for listener in self.address_listeners:
+            listener.follow_settings(revision_state)
+        wanted = interfaces_config.stated(revision_state.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
-                self.heartbeat.apply(self.membership(heads, keys or (), claim))
-                self.store.save_heads(heads, keys)
+                self.heartbeat.apply(self.membership(revision_state, keys or (), claim))
+                self.store.save_revision_state(revision_state, keys)
             except BaseException:
                 self._restore(former)
                 raise
@@ -285,10 +313,10 @@ class Cluster:
             self._restore(former)
             raise
         self.restore_own_addresses()  # they stay; it is noted that no cluster states them any more
-        if self.table.wanted:
-            self.keep_table()
+        for listener in self.address_listeners:
+            listener.follow_settings(None)
 
-    def step_aside(self) -> None:
+    def withdraw(self) -> None:
         """Release everything, as the cluster goes on without this gateway. It stays out until it has left."""
         self.heartbeat.apply(None)  # before a disk, or a change that is under way, is waited for
         with self.state_lock:
@@ -302,42 +330,9 @@ class Cluster:
     def restore_own_addresses(self) -> str:
         """Bring this gateway's own addresses in line with the settings in force; return what was done, in words."""
         with self.state_lock:
-            heads = self.heads()
-            settings = heads.applied.settings if heads else None
+            revision_state = self.revision_state()
+            settings = revision_state.applied.settings if revision_state else None
             return self._own.restore(interfaces_config.stated(settings.interfaces, self.node_id) if settings else None)
-
-    # -- the firewall -----------------------------------------------------------------------------------------
-
-    def firmwares(self) -> list[str]:
-        """Return the firmware versions of both gateways, as far as they are known; this one's first."""
-        heads, facts = self.heads(), self.store.peer()
-        known = heads is not None and facts is not None and heads.applied.settings.peer_of(self.node_id) is not None
-        return [self.config.firmware_version, *([facts.firmware] if known and facts else [])]
-
-    def services(self, connections: bool = False) -> tuple[Service, ...]:
-        """Return the ports of this gateway that the other one uses."""
-        config = self.config
-        return services(
-            self.firmwares(),
-            config.http_port,
-            config.database_port,
-            config.heartbeat_port,
-            connections,
-            ssh=config.stated_files.ssh_port,
-            rsync=config.stated_files.rsync_port,
-        )
-
-    def keep_table(self, coming: Heads | None = None) -> str:
-        """Bring our own packet rules in line with the settings in force, and those that are about to be."""
-        if not self.table.wanted:
-            return self.table.keep((), ())
-        revisions = [
-            revision
-            for heads in (self.heads(), coming)
-            if heads is not None
-            for revision in (heads.applied, heads.prepared, heads.there)
-        ]
-        return self.table.keep(self.services(), sources_of(self.node_id, revisions))
 
     def resume(self) -> None:
         """Drop a revision that an interrupted change left prepared.
@@ -346,42 +341,23 @@ class Cluster:
         cannot be written, the next change drops it.
         """
         with self.state_lock:
-            heads = self.heads()
-            if heads is not None and heads.prepared is not None:
+            revision_state = self.revision_state()
+            if revision_state is not None and revision_state.prepared is not None:
                 try:
-                    self.store.save_heads(drop_prepared(heads))
+                    self.store.save_revision_state(drop_prepared(revision_state))
                 except StoreError as error:
                     log.error("An interrupted change of the settings was not dropped: %s", error.message)
 
     # -- facts for the peer -------------------------------------------------------------------------------------
 
-    def peer_facts_of_self(self) -> PeerFacts:
-        return PeerFacts(
+    def own_info(self) -> PeerInfo:
+        return PeerInfo(
             self.node_id,
             self.config.node_name,
             self.config.firmware_version,
             __version__,
             PROTOCOL,
             self.config.http_port,
-        )
-
-    def facts(self, ports: Sequence[dict[str, Any]]) -> Facts:
-        """Return the facts that this gateway sends while pairing."""
-        heads = self.heads()
-        return Facts(
-            node_id=self.node_id,
-            name=self.config.node_name,
-            firmware=self.config.firmware_version,
-            version=__version__,
-            protocol=PROTOCOL,
-            protocol_least=max(MIN_PROTOCOL, heads.applied.settings.protocol if heads else 0),
-            http_port=self.config.http_port,
-            heartbeat_port=self.config.heartbeat_port,
-            wall_s=time.time(),
-            in_cluster=heads is not None and self.has_peer(heads),
-            ports=tuple(ports),
-            machine=digest(self._machine_id()),
-            host_key=digest(host_key(self.config.stated_files)),
         )
 
 

@@ -13,7 +13,6 @@ from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
 from ..errors import ConfigError
-from ..files.config import Files
 from ..values import PortNumber, matches, one_of, read, write
 
 #: Default TCP port of PostgreSQL.
@@ -79,11 +78,6 @@ class AgentConfig:
     def __post_init__(self) -> None:
         if not self.node_name:
             object.__setattr__(self, "node_name", socket.gethostname())
-
-    @property
-    def stated_files(self) -> Files:
-        """The file synchronisation settings; the defaults if no directory is declared."""
-        return Files.from_json(self.files) if self.files else Files()
 
     @property
     def database_port(self) -> int:

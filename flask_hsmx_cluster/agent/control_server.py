@@ -1,6 +1,6 @@
 """The server of the control socket: authenticates callers, validates requests and limits their rate.
 
-The kernel identifies each caller (``SO_PEERCRED``). Arguments are checked against :mod:`..verbs`.
+The kernel identifies each caller (``SO_PEERCRED``). Arguments are checked against their declaration.
 Every size and number has a bound. No verb accepts raw SQL, paths or commands.
 """
 
@@ -21,15 +21,14 @@ from pathlib import Path
 from typing import Any
 
 from .. import user
-from ..control import SEE_LOG, read_json
+from ..core.rpc.client import MAX_LINE, SEE_LOG, read_json
+from ..core.rpc.dispatch import Dispatcher
+from ..core.rpc.request import VERBS, ControlRequest
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..heartbeat.selector import LoopEnded
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, with_keys
-from ..verbs import MAX_LINE, VERBS
-from .api import AgentAPI
 from .config import AgentConfig
-from .recovery_mode import RecoveryAPI
 
 log = logging.getLogger(__name__)
 
@@ -59,7 +58,7 @@ _CREDENTIALS = struct.Struct("=iII")
 class ControlServer:
     """Listens on the control socket, one thread per request.
 
-    :param service: carries out the verbs.
+    :param dispatcher: has the handlers.
     :param is_peer_address: whether an address is one of the peer's.
     :param clock: the time source for rate limits, s.
     """
@@ -67,13 +66,13 @@ class ControlServer:
     def __init__(
         self,
         config: AgentConfig,
-        service: AgentAPI | RecoveryAPI,
+        dispatcher: Dispatcher[ControlRequest[Any]],
         is_peer_address: Callable[[str], bool] = lambda address: False,
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
         self._path = Path(config.control_socket)
         self._allowed = {0, os.getuid(), *config.allowed_uids}
-        self._service = service
+        self._dispatcher = dispatcher
         self._is_peer_address = is_peer_address
         self._places = threading.BoundedSemaphore(MAX_CONCURRENT)
         self._slow = {uid: threading.BoundedSemaphore(MAX_SLOW) for uid in self._allowed}
@@ -171,10 +170,11 @@ class ControlServer:
                     Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."),
                 )
             verb, arguments, name = _parse(_read_line(connection, self._slow[uid]))
+            request = self._dispatcher.read(verb, arguments)
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
             with user.acting(name):
-                return {"ok": True, "result": self._carry_out(verb, arguments)}
+                return {"ok": True, "result": self._dispatch(request) or {}}
         except LoopEnded:
             raise
         except ClusterError as error:
@@ -185,20 +185,19 @@ class ControlServer:
             return _Source.OPERATOR
         return _Source.PEER if self._is_peer_address(arguments.get("address", "")) else _Source.NETWORK
 
-    def _carry_out(self, verb: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _dispatch(self, request: ControlRequest[object]) -> object:
+        verb = request.wire_name
         bound: threading.Semaphore | None = None
         if VERBS[verb].relayed:
-            bound, what = self._relays, Sentence("Too many messages are arriving from the network.")
+            bound = self._relays
+            what = Sentence("Too many messages are arriving from the network.")
         elif VERBS[verb].patient:
-            bound, what = (
-                self._patient,
-                Sentence("Too many requests are waiting for the other gateway or the database."),
-            )
+            bound = self._patient
+            what = Sentence("Too many requests are waiting for the other gateway or the database.")
         if bound is not None and not bound.acquire(blocking=False):
             raise RequestRefused(what, Sentence("Try again in a second."))
         try:
-            result: dict[str, Any] = getattr(self._service, verb)(**arguments)
-            return result
+            return self._dispatcher.dispatch(request)
         except ClusterError:
             raise
         except Exception:
@@ -238,28 +237,18 @@ class _Bucket:
 
 
 def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
-    """Return the validated verb and arguments of a request, and the user that it names.
+    """Return the verb and the unchecked arguments of a request, and the user that it names.
 
-    :raises RequestRefused: it is malformed, or its arguments do not fit the verb.
+    :raises RequestRefused: it is malformed.
     """
     try:
         data = read_json(line)
-        verb, arguments = data["verb"], data.get("arguments", {})
+        verb = data["verb"]
+        arguments = data.get("arguments", {})
     except (ValueError, KeyError, TypeError, AttributeError):
         raise RequestRefused(Sentence("The request is not a line of JSON with a verb.")) from None
     if not isinstance(verb, str) or verb not in VERBS or not isinstance(arguments, dict):
         raise RequestRefused(Sentence("There is no verb %(verb)s.", verb=f"{verb!r:.40}"))
-    table = VERBS[verb].arguments
-    if unknown := sorted(set(arguments) - set(table)):
-        raise RequestRefused(
-            Sentence("%(verb)s takes no argument %(unknown)s.", verb=verb, unknown=f"{unknown[0]!r:.40}")
-        )
-    for name, argument in table.items():
-        if name not in arguments:
-            if argument.required:
-                raise RequestRefused(Sentence("%(verb)s needs the argument %(name)s.", verb=verb, name=name))
-        elif not argument.fits(arguments[name]):
-            raise RequestRefused(Sentence("The argument %(name)s of %(verb)s is not acceptable.", name=name, verb=verb))
     return verb, arguments, data.get("user")
 
 

@@ -69,7 +69,8 @@ class AlarmLog:
 
         :param now: boot time, s.
         """
-        before, alarms = self._present, {alarm["key"]: alarm for alarm in found}
+        before = self._present
+        alarms = {alarm["key"]: alarm for alarm in found}
         self._present = {key: before.get(key) or _Present(now + LASTS_S) for key in alarms}
         for key, alarm in alarms.items():
             level = logging.INFO if key in PLANNED else _level(alarm["severity"])
@@ -95,7 +96,8 @@ class _Present:
             self.due = now + OUTLIVE_DELAY_S
         elif level > self.level and now >= self.due:
             log.log(level, "%s %s", alarm["text"], alarm["remedy"])
-            self.level, self.text = level, alarm["text"]
+            self.level = level
+            self.text = alarm["text"]
 
     def over(self) -> None:
         if self.level:  # a logged alarm also gets its end logged

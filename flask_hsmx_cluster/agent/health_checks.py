@@ -6,21 +6,66 @@ import contextlib
 import shutil
 import socket
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
+from ..decision.model import Cause, CauseKind
 from ..errors import cause_of
+from ..heartbeat.interface import HeartbeatService
 from ..sentence import Sentence
+from .config import AgentConfig
+from .manager import DORMANT_S, Manager
+from .scheduler import Periodic
 
+DISK_JOB = "check the disk"
+DISK_INTERVAL_S = 5.0
+DATABASE_JOB = "check the database"
+DATABASE_INTERVAL_S = 1.0
 #: Less free space than this in the state directory or the database's is ill health, bytes.
 MIN_DISK_FREE = 50 * 1024 * 1024
 #: A database that has not answered by then counts as ill, s.
 DATABASE_TIMEOUT_S = 2.0
 #: PostgreSQL's SSLRequest (protocol manual, 55.7): answered with one byte, before any login.
 _SSL_REQUEST = struct.pack("!II", 8, 80877103)
+
+
+class HealthChecks(Manager):
+    """Runs both checks, and reports their results to the decision core.
+
+    :param managers: all managers of the agent.
+    """
+
+    URGENT_JOBS = (DISK_JOB, DATABASE_JOB)
+
+    def __init__(self, config: AgentConfig, heartbeat: HeartbeatService, managers: Sequence[Manager]) -> None:
+        self._config = config
+        self._heartbeat = heartbeat
+        self._managers = managers
+
+    def periodic_jobs(self) -> Periodic:
+        jobs: Periodic = {DISK_JOB: (DISK_INTERVAL_S, self.check_disk)}
+        if url := self._config.database_url:
+            # SQLite has no server that could fail.
+            interval_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
+            jobs[DATABASE_JOB] = (interval_s, partial(self.check_database, url))
+        return jobs
+
+    def check_disk(self) -> str:
+        directories = [directory for manager in self._managers for directory in manager.directories()]
+        is_low, state = disk_is_low([self._config.state_dir, *directories])
+        self._heartbeat.report_health(Cause(CauseKind.DISK), is_low)
+        return state
+
+    def check_database(self, url: str) -> str:
+        is_silent, state = database_is_silent(url)
+        faults = () if is_silent else (manager.database_fault() for manager in self._managers)
+        fault = next(filter(None, faults), "")
+        self._heartbeat.report_health(Cause(CauseKind.DATABASE), is_silent or bool(fault))
+        return fault or state
 
 
 def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:

@@ -12,50 +12,39 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from .. import logs
+from .. import features, logs
 from ..arbiter.config import ArbiterConfig
-from ..arbiter.manager import ArbiterManager
+from ..core.node.agent import Agent
+from ..core.node.api import RestartAgent
 from ..decision.graceful_restart import MAX_RESTART_S
-from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..files.manager import SET_UP
 from ..heartbeat.loop import HeartbeatLoop
 from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
-from ..heartbeat.worker_clients import ArbiterClient
+from ..heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..linux.clock import boot_time_s
-from ..networks.manager import JOB as NETWORKS_JOB
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
-from ..settings import trial
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
 from ..startup.manager import StartupManager
 from ..uplink.tracer import Tracer
-from . import readiness, state_disk
-from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
-from .health_checks import disk_is_low
-from .manager import DORMANT_S
-from .recovery_mode import RecoveryAPI
+from .recovery_mode import RecoveryDispatcher
 from .scheduler import Jobs, Periodic
 from .store.background_writer import StoreWriter
 from .store.sqlite import StoreDamaged, StoreError
-from .store.store import NodeStore
+from .wiring import open_store, register_features
 from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
-#: These jobs must run while the others hang on a link or a database.
-URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB, NETWORKS_JOB)
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
@@ -116,18 +105,21 @@ def lock_state_dir(config: AgentConfig) -> int:
     return descriptor
 
 
-def report(loop: HeartbeatLoop, kind: CauseKind, check: Callable[[], tuple[bool, str]]) -> str:
-    """Carry out a check, tell the decision core, and return the result in words."""
-    bad, words = check()
-    loop.report_health(Cause(kind), bad)
-    return words
+def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
+    urgent = {name for manager in agent.managers for name in manager.URGENT_JOBS}
+
+    def schedule(periodic: Periodic) -> None:
+        for name, (period_s, work) in periodic.items():
+            jobs.every(name, period_s, work, apart=name in urgent)
+
+    for manager in agent.managers:
+        manager.schedule_jobs(schedule)
 
 
 def run(config: AgentConfig, launch: Launch | None = None) -> None:
     """Run the agent until SIGTERM or SIGINT, or until it is asked to restart, be it by SIGHUP."""
     try:
-        store = NodeStore.open(config)
-        store.check_integrity()
+        store = open_store(config)
     except StoreError as error:
         run_recovery_mode(config, error)
         return
@@ -147,9 +139,10 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         services=services,
         arbiter=client,
     )
-    arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
     files = FilesProcess(config.log_level)
-    ended, stopped, leaving = Shutdown(), threading.Event(), threading.Event()
+    ended = Shutdown()
+    stopped = threading.Event()
+    leaving = threading.Event()
 
     def stop(*_: object) -> None:
         stopped.set()
@@ -159,41 +152,45 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         leaving.set()
         threading.Timer(LEAVE_AFTER_S, stop).start()
 
-    service = AgentAPI(
+    agent = Agent(
         config,
         store,
         loop,
-        jobs.as_dicts,
-        replicator=replicator,
-        services=(services, loop.services),
-        files=files,
-        soon=jobs.soon,
-        leave=leave,
-        arbiter=arbiter,
-        tracer=Tracer(),
+        parts={
+            ReplicatorProcess: replicator,
+            ServicesProcess: services,
+            ServicesClient: loop.services,
+            ArbiterClient: client,
+            FilesProcess: files,
+            Tracer: Tracer(),
+        },
+        wake=jobs.soon,
+        job_status=jobs.as_dicts,
+        exit_process=leave,
         post=partial(post, stalled=set()),
     )
+    register_features(agent)
 
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None
     if launch is not None and (launch.failure or launch.loader):
         # As long as an upgrade gets: a machine that is still booting may be busy.
-        startup = StartupManager(launch, app_config, partial(service.restart, MAX_RESTART_S), service.situation)
-        service.add_manager(startup)
+        restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
+        startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary))
 
     def follow_role() -> None:
-        jobs.soon(SET_UP)  # an active gateway must stop pulling files
-        service.notice_role()
+        for manager in agent.managers:
+            manager.notice_role()
         jobs.soon(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
 
     for role in ("active", "passive"):
         writer.when(role, follow_role)
 
-    loop.step_aside = service.step_aside
+    loop.withdraw = agent.cluster.withdraw
 
     def restart() -> None:
         try:
-            service.restart()
+            agent.failover.restart_agent(RestartAgent())
         except ClusterError as error:
             writer.record(
                 "restart_refused",
@@ -206,22 +203,9 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, stop)
     jobs.start_heartbeat(loop.run, ended.set)
-    service.start()
-    check_disk = partial(report, loop, CauseKind.DISK, lambda: disk_is_low(service.directories()))
-    jobs.every("check the disk", DISK_INTERVAL_S, check_disk, apart=True)
-    if url := config.database_url:
-        check_database = partial(report, loop, CauseKind.DATABASE, lambda: service.check_database(url))
-        # SQLite has no server that could fail.
-        period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
-        jobs.every("check the database", period_s, check_database, apart=True)
-
-    def start_jobs(found: Periodic) -> None:
-        for name, (period_s, work) in found.items():
-            jobs.every(name, period_s, work, apart=name in URGENT_JOBS)
-
-    service.when_shared(lambda: start_jobs(service.data_jobs()))
-    start_jobs(service.periodic_jobs())
-    server = ControlServer(config, service, service.is_peer_address)
+    agent.membership.resume()
+    schedule_jobs(agent, jobs)
+    server = ControlServer(config, agent.control, agent.cluster.is_peer_address)
     server.start()
     log.info("Agent of %s is up", config.node_name)
     if launch is not None:
@@ -237,12 +221,13 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     else:
         loop.stop()
     server.stop()
-    service.stop()
+    for manager in agent.managers:
+        manager.cancel()
     jobs.stop()
     services.stop()
     files.stop()
-    if arbiter is not None:
-        arbiter.stop()
+    if client.link is not None:
+        client.link.stop()
     replicator.stop()
     writer.close()
     if startup is not None:
@@ -256,8 +241,9 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: ended.set())
     notify = Watchdog()
-    service = RecoveryAPI(config.state_dir, error, lambda: threading.Timer(LEAVE_AFTER_S, ended.set).start())
-    server = ControlServer(config, service)
+    features.load("api")
+    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(LEAVE_AFTER_S, ended.set).start())
+    server = ControlServer(config, dispatcher)
     server.start()
     until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + LOOK_AGAIN_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:

@@ -10,6 +10,8 @@ from functools import cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
 from ..alarms import Alarm, AlarmRegistry
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import AlarmStatus, Status
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..readiness import Proof
@@ -25,16 +27,83 @@ DORMANT_S = 60.0
 
 
 class Manager:
-    """The agent runs the jobs of each manager and shows its alarms and proofs."""
+    """The part of a feature that the agent runs. A feature overrides only the hooks that concern it."""
+
+    #: The names of the jobs that must run while the others hang on a link or a database.
+    URGENT_JOBS: ClassVar[tuple[str, ...]] = ()
+    #: The names of the jobs that pause for :data:`DORMANT_S` without work. See :meth:`wake_condition`.
+    DORMANT_JOBS: ClassVar[tuple[str, ...]] = ()
+
+    # -- life cycle and jobs ----------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Get ready before the gateway can become active."""
+
+    def cancel(self) -> None:
+        """Cancel work that would delay the agent's exit."""
+
+    def periodic_jobs(self) -> Periodic:
+        """Return period (s) and function of each job, by name."""
+        return {}
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        """Hand over the jobs. Override this for jobs that begin later."""
+        schedule(self.periodic_jobs())
+
+    def wake_condition(self) -> object:
+        """Return a value whose change wakes all dormant jobs, as a change of the settings does."""
+        return None
+
+    def notice_role(self) -> None:
+        """This gateway has become active or passive."""
+
+    def notice_leave(self) -> None:
+        """This gateway has left its cluster. Clean up at once: the agent may be stopped next."""
+
+    # -- a failover on request --------------------------------------------------------------------------------
+
+    def check_handover(self) -> None:
+        """Raise :class:`.RequestRefused` to forbid a failover on request, even a forced one."""
+
+    def await_delivery(self) -> bool:
+        """Wait a moment until the peer has this gateway's latest changes, and return whether it has."""
+        return True
+
+    def prepare_handover(self) -> None:
+        """Do what shortens the handover. Raise :class:`.RequestRefused` if it would lose something."""
+
+    def failback_obstacle(self) -> str:
+        """Return why the preferred gateway must not take over now; empty if it may."""
+        return ""
+
+    # -- health and status ------------------------------------------------------------------------------------
+
+    def directories(self) -> list[str]:
+        """Return the directories on whose disks this gateway depends."""
+        return []
+
+    def database_fault(self) -> str:
+        """Return why the host's database cannot serve although it answers; empty if it can."""
+        return ""
+
+    def declarations(self) -> Iterable[str]:
+        """Return in words what the firmware declares. The passive gateway must declare all that the active one does."""
+        return ()
+
+    def amend_snapshot(self, snapshot: Snapshot) -> None:
+        """Replace values of the heartbeat's snapshot. Change none of them in place: they are not copies."""
+
+    def amend_status(self, status: Status) -> None:
+        """Add to the core's part of the status. A section of a feature comes from :func:`.provides`."""
+
+    def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+        """Return all alarms of this gateway, each with the cause that it follows from."""
+        return alarms
 
     @cached_property
     def registry(self) -> AlarmRegistry:
         """By default it records no events. A manager that sets a recording one updates it from its jobs."""
         return AlarmRegistry()
-
-    def periodic_jobs(self) -> Periodic:
-        """Return period (s) and function of each job, by name."""
-        return {}
 
     def alarms(self) -> Iterable[Alarm]:
         """Return the alarm conditions that hold now."""
@@ -51,7 +120,7 @@ class Manager:
     def update_alarms(self) -> None:
         self.registry.update(self.alarms(), boot_time_s())
 
-    def alarm_status(self) -> list[dict[str, Any]]:
+    def alarm_status(self) -> list[AlarmStatus]:
         """Return the alarms with their ages, as the verb ``status`` shows them. Never writes to the store."""
         if self.registry.record is None:
             self.update_alarms()
@@ -68,22 +137,20 @@ class WorkerManager(Manager, Generic[W]):
     NOT_READY: ClassVar[tuple[int, str]] = logging.INFO, "A worker is not ready yet"
 
     def __init__(self, worker: W, started: Callable[[], None]) -> None:
-        self._worker, self._started = worker, started
+        self._worker = worker
+        self._started = started
         self._lock = threading.Lock()  # held while the worker is started or configured
         self._in_force: dict[str, Any] | None = None  # the configuration that the worker has accepted
         self._problem: ClusterError | None = None
         self._shown: dict[str, Any] = {}  # the worker's last reply to ``look``
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Set the worker up before the gateway can become active. After a failure the job tries again."""
         try:
             self._first_set_up()
         except (ClusterError, OSError) as error:
             level, text = self.NOT_READY
             log.log(level, "%s: %s", text, error)
-
-    def stop(self) -> None:
-        self._worker.stop()
 
     def _first_set_up(self) -> None:
         """Override this if a takeover needs the worker."""

@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 
-from ..errors import ClusterError, RequestRefused
+from ..core.health.status import PeerStatus
+from ..core.node import api
+from ..core.rpc.dispatch import handles
+from ..errors import ClusterError
 from ..linux.clock import boot_time_s
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
-from ..values import Json, between, read
-from ..verbs import MAX_MAINTENANCE_S
+from ..peer.rpc import PeerRPC
 
-ANNOUNCE_TIMEOUT_S = 1.0
 #: An announcement may arrive this long before the heartbeats confirm it, s.
 HEARTBEAT_DELAY_S = 3.0
-
-
-@dataclass(frozen=True)
-class _Announcement:
-    left_s: Annotated[int, between(0, MAX_MAINTENANCE_S)]
 
 
 class _Period(NamedTuple):
@@ -36,7 +30,6 @@ class PeerMaintenance:
     def __init__(self, rpc: PeerRPC) -> None:
         self._rpc = rpc
         self._period: _Period | None = None
-        rpc.handle("maintenance", self._on_announcement)
 
     @property
     def is_announced(self) -> bool:
@@ -45,9 +38,9 @@ class PeerMaintenance:
     def announce(self, left_s: int) -> None:
         """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
         with suppress(ClusterError):  # it is away, or of an earlier version
-            self._rpc.ask("maintenance", ANNOUNCE_TIMEOUT_S, left_s=left_s)
+            self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
 
-    def complete(self, peer: Json | None) -> Json | None:
+    def complete(self, peer: PeerStatus | None) -> PeerStatus | None:
         """Return the key ``peer`` of the status, in which a silent gateway stays in its announced maintenance."""
         period = self._period
         if period is None:
@@ -61,11 +54,7 @@ class PeerMaintenance:
             self._period = None
         return peer
 
-    def _on_announcement(self, sender: str, arguments: Json) -> Json:
-        try:
-            left_s = read(_Announcement, arguments).left_s
-        except ValueError:
-            raise RequestRefused(NOT_UNDERSTOOD) from None
+    @handles(api.AnnounceMaintenance)
+    def note_announcement(self, request: api.AnnounceMaintenance) -> None:
         now = boot_time_s()
-        self._period = _Period(sender, now, now + left_s)
-        return {}
+        self._period = _Period(request.sender, now, now + request.left_s)

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from typing import Annotated, NamedTuple
+from dataclasses import replace
+from typing import NamedTuple, TypeGuard
 
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import PeerStatus
+from ..core.node import api
+from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..linux.clock import boot_time_s
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..peer.rpc import PeerRPC
 from ..readiness import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..sentence import Sentence, joined
-from ..services.participant_config import stated_by
-from ..values import Json, between, max_length, read
 from .cluster import Cluster
 from .manager import Manager
 from .scheduler import Periodic
 from .store.sqlite import StoreError
-from .store.takeovers import MAX_GATEWAYS
 
 JOB = "ask for proofs"
 #: The other gateway is asked this often while nobody reads the list, s.
@@ -30,60 +31,42 @@ REFRESH_AGE_S = 3.0
 UNREADY_REFRESH_AGE_S = 0.25
 #: An older report of the other gateway proves nothing, s. One request may be lost.
 MAX_REPORT_AGE_S = 40.0
-ASK_TIMEOUT_S = 3.0
 #: A failover on request waits only for the next heartbeat if the roles forbid it, s.
 ROLES_TIMEOUT_S = 1.0
-MAX_PROOFS = 2000
-
-
-@dataclass(frozen=True)
-class Report:
-    """A gateway's proofs, for the other one.
-
-    :param role: and ``term``: the proofs count only while the heartbeats name the same.
-    :param takeovers: the known counts by node id.
-    :param declared: the services, hooks and directories that its ``firmware`` declares, in words.
-    """
-
-    role: str
-    term: int
-    evidence: Annotated[tuple[Evidence, ...], max_length(MAX_PROOFS)]
-    takeovers: Annotated[dict[str, Annotated[int, between(0, 2**53)]], max_length(MAX_GATEWAYS)]
-    firmware: str = ""
-    declared: Annotated[tuple[str, ...], max_length(MAX_PROOFS)] = ()
 
 
 class _Answer(NamedTuple):
     """The last report of the other gateway. It is None if that runs a version without proofs."""
 
     node_id: str
-    report: Report | None
+    report: api.ProofReport | None
     received_at: float
 
 
 class ReadinessManager(Manager):
     """Keeps the other gateway's proofs current, and builds the list.
 
-    :param own_proofs: returns the proofs of all managers.
+    :param managers: all managers of the agent.
     :param soon: runs a job now.
     """
 
+    URGENT_JOBS = (JOB,)
+
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, own_proofs: Callable[[], Iterable[Proof]], soon: Callable[[str], None]
+        self, cluster: Cluster, rpc: PeerRPC, managers: Sequence[Manager], soon: Callable[[str], None]
     ) -> None:
         self._cluster = cluster
         self._rpc = rpc
-        self._own_proofs = own_proofs
+        self._managers = managers
         self._soon = soon
         self._answer: _Answer | None = None
         self._asked_at = float("-inf")
         self._failure = ""  # why the last request has failed
-        rpc.handle("proofs", self._report)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (ASK_INTERVAL_S, self.ask_peer)}
 
-    def evaluate(self, snapshot: Json) -> Readiness:
+    def evaluate(self, snapshot: Snapshot) -> Readiness:
         """Return the list without waiting.
 
         :param snapshot: of the heartbeat loop.
@@ -98,7 +81,7 @@ class ReadinessManager(Manager):
             self._answer = None  # it may return as another machine
         return Readiness(evidence)
 
-    def watch(self, snapshot: Json) -> Readiness:
+    def watch(self, snapshot: Snapshot) -> Readiness:
         """Return the list for somebody who reads it again soon, and have it renewed meanwhile."""
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
@@ -165,31 +148,32 @@ class ReadinessManager(Manager):
             self._cluster.store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
 
-    def _fetch_report(self) -> Report | None:
+    def _fetch_report(self) -> api.ProofReport | None:
         try:
-            return read(Report, self._rpc.ask("proofs", timeout_s=ASK_TIMEOUT_S))
-        except RequestRefused as error:
-            if error.message == NOT_UNDERSTOOD:
-                return None
-            raise
-        except ValueError:
-            raise RequestRefused(Sentence("The other gateway's answer cannot be read.")) from None
+            return self._rpc.send(api.GetProofs())
+        except UnknownRequest:
+            return None
 
-    def _report(self, _sender: str, _arguments: Json) -> Json:
-        snapshot = self._cluster.heartbeat.snapshot()
-        return {
-            "role": snapshot["node"]["role"],
-            "term": snapshot["node"]["term"],
-            "evidence": [dict(vars(line)) for line in self._own_evidence(boot_time_s())],
-            "takeovers": self._cluster.store.takeovers.counts(),
-            "firmware": self._cluster.config.firmware_version,
-            "declared": list(_declared_parts(self._cluster)),
-        }
+    @handles(api.GetProofs)
+    def get_proofs(self) -> api.ProofReport:
+        node = self._cluster.heartbeat.snapshot()["node"]
+        return api.ProofReport(
+            role=node["role"],
+            term=node["term"],
+            evidence=tuple(self._own_evidence(boot_time_s())),
+            takeovers=self._cluster.store.takeovers.counts(),
+            firmware=self._cluster.config.firmware_version,
+            declared=self._declarations(),
+        )
 
     def _own_evidence(self, now: float) -> list[Evidence]:
-        return [proof.evaluate(self._cluster.config.node_name, now) for proof in self._own_proofs()]
+        name = self._cluster.config.node_name
+        return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
 
-    def _peer_evidence(self, peer: Json, now: float) -> Sequence[Evidence]:
+    def _declarations(self) -> tuple[str, ...]:
+        return tuple(part for manager in self._managers for part in manager.declarations())
+
+    def _peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
         subject = Sentence("Requests between the gateways")
         answer = self._answer
         if answer is None or not _is_current(answer, peer):
@@ -208,23 +192,16 @@ class ReadinessManager(Manager):
         reported = (_aged(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence)
         return [line, *reported, *self._undeclared(answer.report, line.age_s)]
 
-    def _undeclared(self, report: Report, age_s: float | None) -> Iterator[Evidence]:
+    def _undeclared(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
         """Yield a failed line if the passive gateway lacks a part of the active one, so that it has no proof of it."""
         if report.firmware != self._cluster.config.firmware_version:
             return  # an upgrade may remove a part, and needs a failover
-        parts = {self._cluster.role(): tuple(_declared_parts(self._cluster)), report.role: report.declared}
+        parts = {self._cluster.role(): self._declarations(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
             text = Sentence("Only the active gateway declares these: %(parts)s.", parts=joined(missing, ", "))
             yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
-
-
-def _declared_parts(cluster: Cluster) -> Iterator[str]:
-    firmware = stated_by(cluster)
-    yield from (Sentence("Service %(name)s", name=service.name) for service in firmware.services)
-    yield from (Sentence("Hook %(name)s (%(step)s)", name=hook.name, step=hook.step) for hook in firmware.hooks)
-    yield from (Sentence("Directory %(name)s", name=tree.name) for tree in cluster.config.stated_files.trees)
 
 
 def _refusal(readiness: Readiness) -> RequestRefused:
@@ -239,11 +216,11 @@ def _refusal(readiness: Readiness) -> RequestRefused:
     return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
 
 
-def _is_heard(peer: Json | None) -> bool:
+def _is_heard(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
     return peer is not None and peer["role"] != "unknown"
 
 
-def _is_current(answer: _Answer, peer: Json) -> bool:
+def _is_current(answer: _Answer, peer: PeerStatus) -> bool:
     """Return whether an answer is from this peer in its present role."""
     report = answer.report
     return answer.node_id == peer["id"] and (

@@ -8,8 +8,11 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
+from ..core.node import api
+from ..core.rpc.dispatch import Dispatcher, handles
+from ..core.rpc.request import ControlRequest
 from ..errors import RequestRefused, cause_of
 from ..sentence import Sentence
 from .store.sqlite import StoreDamaged, StoreError
@@ -19,19 +22,21 @@ from .store.store import FILE_NAME
 COMPANIONS = ("", "-wal", "-shm", "-journal")
 
 
-class RecoveryAPI:
-    """Answers every verb except ``repair`` with the store's error.
+class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
+    """Answers every request except the repair with the store's error.
 
     :param error: what is wrong with the store.
     :param leave: ends this process; the service manager starts a new one.
     """
 
     def __init__(self, state_dir: str, error: StoreError, leave: Callable[[], None]) -> None:
+        super().__init__(ControlRequest, self)
         self._state_dir = Path(state_dir)
         self._error = error
         self._leave = leave
 
-    def repair(self) -> dict[str, Any]:
+    @handles(api.RepairStore)
+    def repair_store(self) -> api.RepairResult:
         """Archive the store and restart as a standalone gateway."""
         if not isinstance(self._error, StoreDamaged):
             raise self._error  # a new store would not fix a version mismatch, a full disk or a second agent
@@ -39,11 +44,10 @@ class RecoveryAPI:
         self._leave()
         return {"kept": str(kept)}
 
-    def __getattr__(self, verb: str) -> Callable[..., NoReturn]:
-        def refuse(**_arguments: Any) -> NoReturn:
+    def declaration_of(self, wire_name: str) -> type[ControlRequest[Any]]:
+        if wire_name != api.RepairStore.wire_name:
             raise self._error
-
-        return refuse
+        return api.RepairStore
 
 
 def put_aside(state_dir: Path) -> Path:

@@ -17,12 +17,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from apscheduler.executors.pool import ThreadPoolExecutor
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.triggers.interval import IntervalTrigger
 
+from ..core.health.status import JobStatus
 from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
@@ -137,7 +137,7 @@ class Jobs:
                 if state.next_run is not None:
                     self._arm(state, max(0.0, state.next_run - boot_time_s()))
 
-    def as_dicts(self) -> list[dict[str, Any]]:
+    def as_dicts(self) -> list[JobStatus]:
         """Return the jobs as the control verb ``status`` shows them."""
         now = boot_time_s()
         return [
@@ -175,7 +175,9 @@ class Jobs:
         with self._lock:
             if state.next_run is None:  # it was re-armed while it waited for a thread, and has got two
                 return
-            state.last_run, state.next_run, state.again = boot_time_s(), None, False
+            state.last_run = boot_time_s()
+            state.next_run = None
+            state.again = False
         pause_s = PERIOD_UNKNOWN_S
         try:
             state.result = state.work() or "done"

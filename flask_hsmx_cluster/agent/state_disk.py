@@ -27,6 +27,8 @@ MAX_WRITE_AGE_S = 50.0
 class StateDiskManager(Manager):
     """Writes to the state directory now and then."""
 
+    URGENT_JOBS = (JOB,)
+
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._proof = Proof("state_disk", Sentence("State disk"))

@@ -17,7 +17,8 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, TypeVar
 
 from .. import worker as worker_module
-from ..control import result_from_dict
+from ..core.rpc.client import result_from_dict
+from ..core.rpc.request import Reply, WorkerRequest, unchecked_reply
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, restored
@@ -108,7 +109,14 @@ class WorkerProcess:
         prompt = self._prompt
         return None if prompt is None else prompt.fileno()
 
-    def send(self, verb: str, at: float | None = None, **arguments: Any) -> bool:
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        """Send a request on the fast socket without waiting; False if it cannot even be sent.
+
+        :param at: the boot time to which it refers, s; now, if None.
+        """
+        return self.send_by_name(request.wire_name, at, **request.to_json())
+
+    def send_by_name(self, verb: str, at: float | None = None, **arguments: Any) -> bool:
         """Ask for something and go on; False if it cannot even be sent.
 
         :param at: the boot time to which it refers, s; now, if None.
@@ -149,11 +157,20 @@ class WorkerProcess:
     def distrust(self) -> None:
         """Treat the worker as dead after a malformed message, so that it is restarted."""
         log.error("%s sent an invalid message and will be restarted.", self.NAME)
-        prompt, self._prompt = self._prompt, None
+        prompt = self._prompt
+        self._prompt = None
         if prompt is not None:
             prompt.close()
 
     # -- for other threads ------------------------------------------------------------------------------------
+
+    def send(self, request: WorkerRequest[Reply], timeout_s: float | None = None) -> Reply:
+        """Send a request on the slow socket, and return its reply.
+
+        :param timeout_s: instead of the one that the request declares.
+        """
+        timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
+        return unchecked_reply(request, self.ask(request.wire_name, timeout_s, **request.to_json()))
 
     def ask(self, verb: str, timeout_s: float = ASK_TIMEOUT_S, **arguments: Any) -> dict[str, Any]:
         """Ask for something and return the result.
@@ -252,7 +269,8 @@ class ReplicatorProcess(WorkerProcess):
 
     MODULE = "flask_hsmx_cluster.replication"
     NAME = Sentence("The replicator")
-    WHAT, LOOK = Sentence("The database"), Sentence("Check that PostgreSQL is running.")
+    WHAT = Sentence("The database")
+    LOOK = Sentence("Check that PostgreSQL is running.")
     Down = ReplicatorDown
 
     def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:

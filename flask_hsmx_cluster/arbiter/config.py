@@ -42,7 +42,8 @@ def address_of(endpoint: str) -> tuple[str, int]:
     :raises ValueError: it is something else.
     """
     parts = urlsplit(endpoint)
-    host, port = parts.hostname or "", parts.port or 0
+    host = parts.hostname or ""
+    port = parts.port or 0
     ip_address(host)
     if parts.scheme != "https" or not port or endpoint != f"https://{parts.netloc}" or {"@", "%"} & set(endpoint):
         raise ValueError(endpoint)

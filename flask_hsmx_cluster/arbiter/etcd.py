@@ -42,7 +42,8 @@ class Etcd:
     """Holds one key under a lease for one owner. Not thread-safe."""
 
     def __init__(self, config: ArbiterConfig, step_s: float = STEP_S) -> None:
-        self._config, self._step_s = config, step_s
+        self._config = config
+        self._step_s = step_s
         self._first = 0  # index of the member that answered last
         self._connection: http.client.HTTPConnection | None = None
         self._lease = ""
@@ -69,7 +70,8 @@ class Etcd:
             if _number(reply.get("TTL")) < ttl_s:
                 raise NoAnswer(Sentence("etcd granted a shorter lease than requested"))
             self._lease = str(_number(reply.get("ID")))
-        name, value = _base64(key), _base64(owner)
+        name = _base64(key)
+        value = _base64(owner)
         mine = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
         leased = {"key": name, "target": "LEASE", "result": "EQUAL", "lease": self._lease}
         absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
@@ -105,7 +107,8 @@ class Etcd:
 
         :raises NoAnswer: the request failed; the key expires with its lease.
         """
-        lease, self._lease = self._lease, ""
+        lease = self._lease
+        self._lease = ""
         if lease:
             self._ask("/v3/lease/revoke", {"ID": lease})
 

@@ -10,10 +10,13 @@ from ..agent.manager import START_TIMEOUT_S, WorkerManager
 from ..agent.scheduler import Periodic
 from ..agent.workers import ArbiterProcess
 from ..alarms import Alarm
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import provides
 from ..errors import Finding
 from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
+from . import api
 from .config import ArbiterConfig
 
 SET_UP_INTERVAL_S = 2.0
@@ -32,11 +35,17 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     NOT_READY = logging.INFO, "The arbiter is not available yet"
 
     def __init__(
-        self, stated: ArbiterConfig, client: ArbiterClient, started: Callable[[], None] = lambda: None
+        self,
+        stated: ArbiterConfig,
+        client: ArbiterClient,
+        started: Callable[[], None] = lambda: None,
+        is_member: Callable[[], bool] = lambda: True,
     ) -> None:
         assert client.link is not None
         super().__init__(client.link, started)
-        self._stated, self._client = stated, client
+        self._stated = stated
+        self._client = client
+        self._is_member = is_member
 
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
@@ -53,6 +62,10 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
                 self._worker.ask("configure", within_s, **wanted)
                 self._in_force = wanted
         return "answers" if self._client.answers else "does not answer"
+
+    @provides(api.STATUS)
+    def section(self, snapshot: Snapshot) -> dict[str, Any]:
+        return self.status(snapshot["arbiter"])
 
     def status(self, word: str | None) -> dict[str, Any]:
         """Return the arbiter's part of the status.
@@ -71,6 +84,8 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         self.registry.update(self.alarms(), self._client.since)  # the alarm is as old as the outage
 
     def alarms(self) -> Iterator[Alarm]:
+        if not self._is_member():  # a standalone gateway needs no arbiter
+            return
         if self._client.answers is True or boot_time_s() - self._client.since < AWAY_ALARM_S:
             return
         harm = (

@@ -14,7 +14,9 @@ def describe(status: dict[str, Any]) -> Row | None:
     arbiter = status.get("arbiter")
     if arbiter is None or status["cluster"] is None:
         return None
-    name, since, peer = _("Arbiter"), words.duration(arbiter["since_s"]), (status["peer"] or {}).get("name", "")
+    name = _("Arbiter")
+    since = words.duration(arbiter["since_s"])
+    peer = (status["peer"] or {}).get("name", "")
     if arbiter["word"] == "granted":
         return Row(
             "warn", name, _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer)

@@ -28,7 +28,8 @@ class ArbiterWorker:
     """Handles the agent's requests."""
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
+        self._prompt = prompt
+        self._patient = patient
         self._messages: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
         self._reported: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
@@ -94,7 +95,8 @@ class ArbiterWorker:
                 self._try(self._probe)
 
     def _ask(self, turn: int, key: str, owner: str, ttl_s: int) -> None:
-        at, word = boot_time_s(), "silent"
+        at = boot_time_s()
+        word = "silent"
 
         def hold() -> None:
             nonlocal word

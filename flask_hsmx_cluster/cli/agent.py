@@ -37,7 +37,8 @@ CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
 MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
 #: Polling interval for the new agent, and the extra time allowed for its first answer, s.
-LOOK_INTERVAL_S, FIRST_ANSWER_S = 0.1, 5.0
+LOOK_INTERVAL_S = 0.1
+FIRST_ANSWER_S = 5.0
 #: Key of ``ScriptInfo.data`` for the environment as it was before the app was loaded.
 _ENVIRONMENT = "hsmx_cluster.environment"
 

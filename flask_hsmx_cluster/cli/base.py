@@ -256,7 +256,8 @@ class Time(click.types.IntParamType):
     """A duration, written in any unit and converted to a whole number of ``unit``."""
 
     def __init__(self, unit: str, within: click.IntRange | None = None) -> None:
-        self._unit, self._number = unit, within or click.INT
+        self._unit = unit
+        self._number = within or click.INT
         self.name = self._number.name
 
     def get_metavar(self, *args: Any, **options: Any) -> str:  # its arguments differ between versions of Click

@@ -13,7 +13,8 @@ from ..sentence import Sentence
 from ..values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
-TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
+TEMPORARY = ".hsmx-temp"
+STAGING = ".hsmx-staging"
 #: Directory for the files that a pass has displaced. Every version excludes it, because it matches ``*.bak``.
 HOLDING = ".hsmx-displaced.bak"
 #: Backups, certificates with their keys, and the licence are each gateway's own.
@@ -54,11 +55,13 @@ NEVER = (
     STAGING,
 )
 #: Maximum number of trees, and of patterns per tree.
-MAX_TREES, MAX_PATTERNS = 16, 100
+MAX_TREES = 16
+MAX_PATTERNS = 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
 #: Default and maximum of the file size limit, MB.
-FILE_MB, MAX_FILE_MB = 1024, 1024 * 1024
+FILE_MB = 1024
+MAX_FILE_MB = 1024 * 1024
 #: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
 _NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
 #: Places below which no tree may lie either.
@@ -66,7 +69,8 @@ _NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
 #: Characters that mean something in rsync's configuration.
 _SPECIAL = re.compile(r"[%#;\\\"]")
 #: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
-MAX_PATH, MAX_PATHS = 1000, 200
+MAX_PATH = 1000
+MAX_PATHS = 200
 #: Links of a tree that are compared with the peer's. Further ones count as missing there.
 MAX_LINKS = 200
 Way = Literal["ssh", "rsync"]
@@ -314,3 +318,8 @@ def numbers(firmware: str) -> tuple[int, ...]:
     """Return the numbers that a version begins with, ``(5, 2, 3)`` for ``v5.2.03-beta``; empty where there are none."""
     found = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
     return tuple(map(int, found[1].split("."))) if found else ()
+
+
+def declared_files(text: str) -> Files:
+    """Return the file synchronisation's settings from the agent's configuration; the defaults if it has none."""
+    return Files.from_json(text) if text else Files()

@@ -14,7 +14,8 @@ MAX_DELETIONS = 1000
 #: So does deleting more than this fraction of the local files.
 DELETIONS_PART = 0.2
 #: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
-DELETIONS_WITHIN_S, EVERYDAY = 60.0, 10
+DELETIONS_WITHIN_S = 60.0
+EVERYDAY = 10
 #: Disk space to keep free, bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
@@ -110,7 +111,8 @@ def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0,
     """
     together = deletions + lately
     if together <= EVERYDAY:
-        together, lately = deletions, 0
+        together = deletions
+        lately = 0
     if deletions <= allowed or together <= 1:
         return False
     return asked or together > MAX_DELETIONS or together > DELETIONS_PART * (here + lately)

@@ -15,10 +15,23 @@ from dataclasses import dataclass, field
 from ..errors import ClusterError, cause_of
 from ..sentence import Sentence
 
-_CLOSE_WRITE, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x8, 0x40, 0x80, 0x100, 0x200
-_OVERFLOW, _IGNORED, _ONLYDIR, _DONT_FOLLOW, _IS_DIR = 0x4000, 0x8000, 0x0100_0000, 0x0200_0000, 0x4000_0000
-_MODIFY, _OPEN, _DELETE_SELF, _MOVE_SELF = 0x2, 0x20, 0x400, 0x800
-_ATTRIB, _UNMOUNT, _EXCL_UNLINK = 0x4, 0x2000, 0x0400_0000
+_CLOSE_WRITE = 0x8
+_MOVED_FROM = 0x40
+_MOVED_TO = 0x80
+_CREATE = 0x100
+_DELETE = 0x200
+_OVERFLOW = 0x4000
+_IGNORED = 0x8000
+_ONLYDIR = 0x0100_0000
+_DONT_FOLLOW = 0x0200_0000
+_IS_DIR = 0x4000_0000
+_MODIFY = 0x2
+_OPEN = 0x20
+_DELETE_SELF = 0x400
+_MOVE_SELF = 0x800
+_ATTRIB = 0x4
+_UNMOUNT = 0x2000
+_EXCL_UNLINK = 0x0400_0000
 _WANTED = _MODIFY | _ATTRIB | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -68,7 +81,8 @@ class _Queue:
     def take(self) -> Iterator[tuple[int, bytes, bytes]]:
         """Yield mask, name and path of the pending events. Reads once: busy writers never let the queue drain."""
         (waiting,) = struct.unpack("i", fcntl.ioctl(self.descriptor, termios.FIONREAD, bytes(4)))
-        data, offset = os.read(self.descriptor, waiting) if waiting else b"", 0
+        data = os.read(self.descriptor, waiting) if waiting else b""
+        offset = 0
         while offset < len(data):
             number, mask, _cookie, length = _EVENT.unpack_from(data, offset)
             offset += _EVENT.size + length
@@ -85,7 +99,8 @@ class Inotify:
     """Watches the directories of one tree. Paths are relative to ``root``; changes to ``ignored`` names are dropped."""
 
     def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
-        self._root, self._ignored = root, ignored
+        self._root = root
+        self._ignored = ignored
         self._changes = _Queue(_WANTED)
         self._opens = _Queue(_OPEN)  # separate, so that readers neither wake us nor crowd out changes
         # inotify is silent when a mount hides a watched directory. This file signals each change of the mounts.

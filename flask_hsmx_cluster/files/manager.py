@@ -21,14 +21,14 @@ from ..agent.manager import WorkerManager, problem_status
 from ..agent.scheduler import Periodic
 from ..agent.workers import FilesDown, FilesProcess
 from ..alarms import Alarm, AlarmRegistry
+from ..core.health.status import provides
 from ..errors import PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.http_client import PeerRoute
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
-from ..preflight.checks import routes_between
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC, routes_between
 from ..readiness import Proof
 from ..sentence import Sentence
-from . import peer_replies
+from . import api, peer_replies
 from .config import Files, Way, way
 from .preflight import LOGIN_REMEDY, host_key, login_problem
 from .proof import MAX_LAG_S, Comparison, Evidence
@@ -37,11 +37,15 @@ from .tree_alarms import tree_alarms
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
-SET_UP, CHANGES, COMPARE, WHOLE = "files: set-up", "files: changes", "files: compare", "files: full pass"
+SET_UP = "files: set-up"
+CHANGES = "files: changes"
+COMPARE = "files: compare"
+WHOLE = "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
 #: Replaces that period while a proof is in doubt, s: at first, and once the doubt has lasted.
-DOUBT_INTERVAL_S, LASTING_DOUBT_INTERVAL_S = 0.5, 5.0
+DOUBT_INTERVAL_S = 0.5
+LASTING_DOUBT_INTERVAL_S = 5.0
 #: A proof that fails for this long is an alarm, s.
 UNPROVEN_TIMEOUT_S = 20.0
 #: A pass that has run for this long explains a failing proof, s.
@@ -49,7 +53,8 @@ LONG_PASS_S = 5.0
 #: Changes wake their job, so its period is long.
 IDLE_S = 60.0
 #: How often the peer's keys are requested, s: once they are known, and before.
-FACTS_INTERVAL_S, FACTS_SOON_S = 60.0, 3.0
+FACTS_INTERVAL_S = 60.0
+FACTS_SOON_S = 3.0
 #: The worker is configured again this often, s. That restarts a dead rsync daemon.
 RECONFIGURE_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
@@ -69,7 +74,9 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
         super().__init__(worker, self._listen)
-        self._cluster, self._rpc, self._soon = cluster, rpc, soon
+        self._cluster = cluster
+        self._rpc = rpc
+        self._soon = soon
         self._files = Files.from_json(cluster.config.files)
         self._configured_at = self._facts_at = float("-inf")
         self._own: dict[str, str] = {}
@@ -107,17 +114,22 @@ class FilesManager(WorkerManager[FilesProcess]):
             self.update_alarms()
 
     def _set_up(self) -> str:
-        heads, state_dir = self._cluster.heads(), self._cluster.config.state_dir
-        if heads is None or not self._cluster.has_peer(heads):
+        revision_state = self._cluster.revision_state()
+        state_dir = self._cluster.config.state_dir
+        if revision_state is None or not self._cluster.has_peer(revision_state):
             if has_keys(state_dir):
                 self._ensure_running()
                 self._worker.ask("forget", state_dir=state_dir)  # nobody may log in any more
             if self._worker.alive():
                 self._worker.stop()
-            self._in_force, self._peer_facts, self._mark, self._seen = None, None, None, Seen()
+            self._in_force = None
+            self._peer_facts = None
+            self._mark = None
+            self._seen = Seen()
             return "there is no other gateway"
         self._ensure_running()
-        routes, role = self._routes(), self._cluster.role()
+        routes = self._routes()
+        role = self._cluster.role()
         if (
             self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
             and role == "passive"
@@ -158,7 +170,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         if former is None or former["role"] != role:
             self._evidence = self._no_evidence()
             self._settled_at = boot_time_s()
-        self._in_force, self._configured_at = wanted, boot_time_s()
+        self._in_force = wanted
+        self._configured_at = boot_time_s()
         ready = bool(self._peer_facts)
         return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
 
@@ -168,8 +181,9 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""
-        heads = self._cluster.require_heads()
-        settings, node_id = heads.applied.settings, self._cluster.node_id
+        revision_state = self._cluster.require_revision_state()
+        settings = revision_state.applied.settings
+        node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
         found = routes_between(settings, node_id, peer.node_id) if peer else {}
         kinds = [kind for kind in ("sync", "backup") if kind in found]
@@ -260,7 +274,8 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _on_changed(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         incarnation, revision, trees = peer_replies.changes(arguments)
-        mark, self._mark = self._mark, (incarnation, revision)
+        mark = self._mark
+        self._mark = (incarnation, revision)
         self._seen.changed(trees)
         if self._cluster.role() == "passive" and self._peer_facts:
             missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
@@ -310,7 +325,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         """See whether both gateways have the same files; on the passive one, pull what differs."""
         if not self._worker.alive() or not self._in_force:
             return "nothing to compare"
-        began_at, evidence = boot_time_s(), self._evidence
+        began_at = boot_time_s()
+        evidence = self._evidence
         report = self._look()
         if self._cluster.role() != "passive" or not self._peer_facts:
             return "the other gateway compares"
@@ -359,7 +375,8 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _pull_if_due(self, name: str, report: dict[str, Any], evidence: Evidence) -> None:
         """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
-        now, equal = boot_time_s(), self._seen.is_alike(name)
+        now = boot_time_s()
+        equal = self._seen.is_alike(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
         if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
             return
@@ -409,8 +426,8 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- proofs -----------------------------------------------------------------------------------------------
 
     def proofs(self) -> list[Proof]:
-        heads = self._cluster.heads()
-        if self._cluster.role() != "passive" or heads is None or not self._cluster.has_peer(heads):
+        revision_state = self._cluster.revision_state()
+        if self._cluster.role() != "passive" or revision_state is None or not self._cluster.has_peer(revision_state):
             return []
         is_set_up = (self._in_force or {}).get("role") == "passive" and self._worker.alive()
         evidence = self._evidence if is_set_up else self._no_evidence()
@@ -460,9 +477,18 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._pull({tree: None})
         return {"allowed": waiting}
 
+    def notice_role(self) -> None:
+        self._soon(SET_UP)  # an active gateway must stop pulling files
+
+    def declarations(self) -> list[str]:
+        return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
+
+    @provides(api.STATUS)
     def status(self) -> dict[str, Any]:
         """Return what the verb ``status`` shows."""
-        role, problem, shown = self._cluster.role(), self._problem, self._seen.shown
+        role = self._cluster.role()
+        problem = self._problem
+        shown = self._seen.shown
         progress = shown.get("progress")
         if progress:
             progress = {key: progress[key] for key in ("tree", "files", "size", "of_files", "of_size")}
@@ -485,8 +511,9 @@ class FilesManager(WorkerManager[FilesProcess]):
             super().update_alarms()
 
     def alarms(self) -> Iterator[Alarm]:
-        problem, heads = self._problem, self._cluster.heads()
-        if heads is None or not self._cluster.has_peer(heads):
+        problem = self._problem
+        revision_state = self._cluster.revision_state()
+        if revision_state is None or not self._cluster.has_peer(revision_state):
             return
         if problem is not None:
             yield Alarm(
@@ -540,7 +567,8 @@ class FilesManager(WorkerManager[FilesProcess]):
 
 def _state(report: dict[str, Any]) -> dict[str, Any]:
     """Return what the peer is told of the worker's report."""
-    trees, now = report.get("trees", {}), boot_time_s()
+    trees = report.get("trees", {})
+    now = boot_time_s()
     details = {
         name: peer_replies.Details(
             modes=summary.get("modes", ""),

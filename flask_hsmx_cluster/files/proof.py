@@ -21,7 +21,8 @@ FULL_PASS_AGE_S = 10.0
 #: Two comparisons, with one more to spare, s.
 MAX_AGE_S = 50.0
 #: Back-off after a pass that failed or was incomplete, s: first and longest wait.
-RETRY_INTERVAL_S, MAX_RETRY_INTERVAL_S = 0.5, 10.0
+RETRY_INTERVAL_S = 0.5
+MAX_RETRY_INTERVAL_S = 10.0
 
 
 @dataclass(frozen=True)
@@ -106,7 +107,8 @@ class Evidence:
 
     def proof(self, now: float, problem: str = "") -> Proof:
         """Return the proof. ``problem`` is a fault of file replication as a whole."""
-        name, last = self._name, self._last
+        name = self._name
+        last = self._last
         key = f"files_{name}"
         subject = Sentence("Directory %(name)s", name=name)
         if problem:

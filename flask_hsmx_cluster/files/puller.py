@@ -31,7 +31,10 @@ from .status import ACCESS_REMEDY
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
-_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT = 0, 23, 24, 25
+_OK = 0
+_PARTIAL = 23
+_VANISHED = 24
+_DELETE_LIMIT = 25
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
@@ -88,7 +91,9 @@ class PullResult:
         if former is None:
             return
         if not self.whole:
-            self.asks, self.of, self.examples = former.asks, former.of, former.examples
+            self.asks = former.asks
+            self.of = former.of
+            self.examples = former.examples
             self.partly = self.partly or former.partly
         if former.aside and os.path.isdir(former.aside):
             self.aside = self.aside or former.aside
@@ -117,7 +122,10 @@ class Puller:
     def __init__(
         self, rsync: str, state: StateFiles, here: Callable[[str], int], on_done: Callable[[str], None] = lambda _: None
     ) -> None:
-        self._rsync, self._state, self._file_count, self._on_done = rsync, state, here, on_done
+        self._rsync = rsync
+        self._state = state
+        self._file_count = here
+        self._on_done = on_done
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
@@ -146,8 +154,12 @@ class Puller:
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
-                    result.asks, result.error, result.remedy = 0, "", ""  # outdated by the role change
-            self._trees, self._passive = {tree.name: tree for tree in trees}, passive
+                    # outdated by the role change
+                    result.asks = 0
+                    result.error = ""
+                    result.remedy = ""
+            self._trees = {tree.name: tree for tree in trees}
+            self._passive = passive
             for tree in trees:
                 self._archives.setdefault(tree.name, Archive(tree.name, self._state))
             if not passive:
@@ -201,14 +213,16 @@ class Puller:
         while True:
             tree, paths, repair = self._next()
             name = tree.name
-            began, result = boot_time_s(), PullResult(whole=paths is None)
+            began = boot_time_s()
+            result = PullResult(whole=paths is None)
             try:
                 self._pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
             except Stopped:
                 result.whole = False  # incomplete, but not an error
             except ClusterError as error:
-                result.error, result.remedy = error.message, error.remedy
+                result.error = error.message
+                result.remedy = error.remedy
             except Exception as error:  # the next one may succeed
                 log.exception("A pass of %s failed", name)
                 result.error = cause_of(error)[:300]
@@ -217,7 +231,8 @@ class Puller:
             elif result.whole:
                 self._complete.add(name)
             result.remember(self.results.get(name))
-            result.at, result.seconds = boot_time_s(), boot_time_s() - began
+            result.at = boot_time_s()
+            result.seconds = boot_time_s() - began
             with self._lock:
                 self.results[name] = result
                 del self._running[name]
@@ -229,7 +244,8 @@ class Puller:
         with self._lock:
             while not (due := [key for key in self._wanted if key[0] not in self._running]):
                 self._lock.wait()
-            name, paths = due[0][0], self._wanted.pop(due[0])
+            name = due[0][0]
+            paths = self._wanted.pop(due[0])
             if name in self._fresh:
                 paths = None
             if repair := paths is None and name in self._repair:
@@ -286,7 +302,9 @@ class Puller:
                 former.unlink()
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
+        # first: the scan writes the rules
+        here = self._file_count(tree.name)
+        former = self.results.get(tree.name)
         files = str(self._state.rules(tree)), str(self._state.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
@@ -303,9 +321,12 @@ class Puller:
                 bool(former and former.asks),
             )
             progress = self._running[tree.name]
-            progress.of_files, progress.of_size = plan.files, plan.size
+            progress.of_files = plan.files
+            progress.of_size = plan.size
         if asks:
-            result.asks, result.of, result.examples = plan.deleted_files, here, plan.examples
+            result.asks = plan.deleted_files
+            result.of = here
+            result.examples = plan.examples
         archive = self._archives[tree.name]
         if tree.name not in self._fresh:
             self._note_new(tree, plan.coming)
@@ -334,7 +355,8 @@ class Puller:
 
     def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.Item]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
-        archive, problem = self._archives[tree.name], ""
+        archive = self._archives[tree.name]
+        problem = ""
         for item in (item for item in changes if not item.is_deleted):
             if not self._passive:
                 raise Stopped("ended")
@@ -385,7 +407,8 @@ class Puller:
         """Run a dry run while still pulling named files. Return the changes that are left."""
         if tree.name in self._fresh:
             return list(dry_run.items(self._lines(dry, b"", result)))
-        key, named = (tree.name, False), set[bytes]()
+        key = (tree.name, False)
+        named = set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
             lines = executor.submit(lambda: list(self._lines(dry, b"", result)))
             lines.add_done_callback(lambda _: self._wake())
@@ -456,9 +479,11 @@ class Puller:
 
     def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
         """Record progress and check free space: more may arrive than the dry run predicted."""
-        result.files, result.size = files, size
+        result.files = files
+        result.size = size
         progress = self._running[tree.name]
-        progress.files, progress.size = files, size
+        progress.files = files
+        progress.size = size
         if not dry_run.has_space(0, _free(tree.path)):
             raise ClusterError(
                 Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),

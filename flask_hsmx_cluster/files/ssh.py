@@ -16,7 +16,8 @@ from ..sentence import Sentence
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
 #: The ControlPath. ssh expands %C to 40 characters and appends 17 more.
-_CONTROL, _CONTROL_MORE = "/to-%C", 55
+_CONTROL = "/to-%C"
+_CONTROL_MORE = 55
 _MAX_SOCKET_PATH = 107
 
 

@@ -13,7 +13,8 @@ from .peer_replies import Details
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
 #: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
-IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
+IN_FLUX_S = 2.0
+IN_FLUX_AGAIN_S = 300.0
 ACCESS_REMEDY = Sentence(
     "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
 )
@@ -104,10 +105,12 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
     result = seen.shown.get("results", {}).get(name) or {}
     progress = seen.shown.get("progress") or {}
     passive = role == "passive"
-    error, remedy = result.get("error", ""), result.get("remedy", "")
+    error = result.get("error", "")
+    remedy = result.get("remedy", "")
     recovers = bool(progress.get("of_files"))  # a mere retry must not end the alarm
     if not error and result.get("partly") and not seen.is_alike(name):
-        error, remedy = result["partly"], ACCESS_REMEDY
+        error = result["partly"]
+        remedy = ACCESS_REMEDY
         recovers = False
     if here is None:
         state = "waiting"

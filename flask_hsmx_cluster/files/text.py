@@ -56,7 +56,8 @@ def describe(status: dict[str, Any]) -> FilesWords | None:
     files = status.get("files")
     if files is None or status["cluster"] is None or status["peer"] is None:
         return None
-    peer, trees = status["peer"]["name"], files["trees"]
+    peer = status["peer"]["name"]
+    trees = files["trees"]
     kind, text, remedy = _headline(files, peer)
     progress = files["progress"] or {}
     known = bool(progress.get("of_files"))

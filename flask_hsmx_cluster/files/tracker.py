@@ -27,7 +27,8 @@ POLLED = 16
 DIRTY_S = 45.0
 #: A file closed by one writer may be mapped by another. This many recently closed files, up to this size, count as
 #: open.
-CLOSED, CLOSED_SIZE = 4, 1024 * 1024
+CLOSED = 4
+CLOSED_SIZE = 1024 * 1024
 #: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
 WRITTEN_PER_S = 20_000_000
 #: Rate limit for rereading all files that may have dirty pages, bytes/s.
@@ -43,9 +44,11 @@ POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
 IDLE_S = 1.0
 #: Full scans catch what inotify misses. Their shortest interval, s, and the share of a processor that they may use.
-SCAN_INTERVAL_S, SCAN_SHARE = 20.0, 0.0005
+SCAN_INTERVAL_S = 20.0
+SCAN_SHARE = 0.0005
 #: The same while directories are unwatched, or the peer has another digest.
-DOUBT_SCAN_INTERVAL_S, DOUBT_SCAN_SHARE = 5.0, 0.01
+DOUBT_SCAN_INTERVAL_S = 5.0
+DOUBT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
 #: A scan takes at most this long for a file that has not changed, s.
 MAX_STAT_S = 0.00005
@@ -128,7 +131,9 @@ class Tracker:
     """
 
     def __init__(self, tree: Tree, state: StateFiles, on_change: Callable[[str, set[bytes] | None], None]) -> None:
-        self._tree, self._state, self._on_change = tree, state, on_change
+        self._tree = tree
+        self._state = state
+        self._on_change = on_change
         self._manifest = Manifest(tree)
         self._watch = Inotify(os.fsencode(tree.path), self._manifest.is_excluded)
         self._open = OpenFiles(self._manifest)
@@ -217,7 +222,8 @@ class Tracker:
 
     def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
         """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
-        manifest, written = self._manifest, self._open.written(changes, now)
+        manifest = self._manifest
+        written = self._open.written(changes, now)
         looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
         looked |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
         suspects: set[bytes] = set()

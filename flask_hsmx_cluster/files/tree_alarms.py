@@ -69,7 +69,8 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             joined([Sentence("Create the directory."), ACCESS_REMEDY]),
         )
     if state["unreadable"]:
-        count, first = state["unreadable_count"], state["unreadable"][0]
+        count = state["unreadable_count"]
+        first = state["unreadable"][0]
         yield Alarm(
             f"files_unreadable_{tree.name}",
             "warning",

@@ -37,13 +37,16 @@ Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 REPORT_INTERVAL_S = 0.04
 #: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
-LAST_WRITES_S, RECENT_S = 0.4, 2.0
+LAST_WRITES_S = 0.4
+RECENT_S = 2.0
 #: Hashing must not compete with the heartbeat.
 NICENESS = 5
 #: Time between SIGTERM and SIGKILL for an rsync daemon.
 STOP_TIMEOUT_S = 2.0
-_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
-_CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_LOWER = 3
+_CAP_NET_ADMIN = 12
+_CAP_NET_RAW = 13
 
 
 def serve_steps(path: Path, steps: Steps) -> None:
@@ -75,7 +78,8 @@ class FilesWorker:
     """Handles the agent's requests."""
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
+        self._prompt = prompt
+        self._patient = patient
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
@@ -136,7 +140,8 @@ class FilesWorker:
             serve_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
-        self._transport, self._role = way, role
+        self._transport = way
+        self._role = role
         if declared != self._files:
             self._track(declared, self._state)
         for tracker in self._trackers.values():
@@ -202,7 +207,8 @@ class FilesWorker:
         """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
         if self._puller is None or self._state is None or self._files is None:
             raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
-        files, directory = self._files, str(self._state.directory)
+        files = self._files
+        directory = str(self._state.directory)
         ssh = shutil.which("ssh")
         sources = []
         for local, host in routes:
@@ -229,7 +235,8 @@ class FilesWorker:
         trackers = {tree.name: Tracker(tree, state, self._report_change) for tree in files.trees}
         for former in self._trackers.values():
             former.end()
-        self._files, self._trackers = files, trackers
+        self._files = files
+        self._trackers = trackers
         for tracker in trackers.values():
             threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
 
@@ -246,7 +253,8 @@ class FilesWorker:
 
     def _deliver(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
-        began, trackers = boot_time_s(), self._trackers
+        began = boot_time_s()
+        trackers = self._trackers
         for tracker in trackers.values():
             tracker.catch_up(began)
         late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_S]
@@ -263,7 +271,8 @@ class FilesWorker:
             self._revision += 1
             if self._role == "active":
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
-                self._reported_at[tree], trees = boot_time_s(), {tree: reportable_paths(paths)}
+                self._reported_at[tree] = boot_time_s()
+                trees = {tree: reportable_paths(paths)}
                 self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
             elif self._puller is not None and not self._puller.busy:
                 self._send(event="changed_here", tree=tree)

@@ -104,7 +104,9 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
         try:
             if not isinstance(rule, Mapping):
                 raise TypeError("no mapping")
-            protocol, port, source = rule["protocol"], int(rule["port"]), str(rule.get("source") or "")
+            protocol = rule["protocol"]
+            port = int(rule["port"])
+            source = str(rule.get("source") or "")
             if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
@@ -171,7 +173,10 @@ def closes(listing: Any) -> bool:
 
 
 def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]:
-    protocol, ports, sources, accepts = "", None, None, False
+    protocol = ""
+    ports = None
+    sources = None
+    accepts = False
     for part in _items(rule, "expr"):
         (kind, content), *more = part.items()
         if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
@@ -180,8 +185,10 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             accepts = True
         if kind != "match":
             continue
-        left, right = content["left"], content["right"]
-        meta, payload = left.get("meta", {}).get("key"), left.get("payload", {})
+        left = content["left"]
+        right = content["right"]
+        meta = left.get("meta", {}).get("key")
+        payload = left.get("payload", {})
         field = payload.get("field")
         if content["op"] == "!=" and (meta in ("iif", "iifname") or field == "saddr"):
             continue  # "all but one" counts as any source

@@ -19,7 +19,8 @@ _LONG_NAMES = {
     "-7": "conf-dir",
 }
 #: Limits of the files that are read, and of the characters of each. Block lists can be huge.
-MAX_FILES, MAX_CHARACTERS = 64, 1 << 16
+MAX_FILES = 64
+MAX_CHARACTERS = 1 << 16
 
 
 def running_configurations(proc: Path) -> Iterator[Options]:

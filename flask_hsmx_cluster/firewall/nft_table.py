@@ -65,7 +65,8 @@ class NftTable:
                 result = self._set(own_table(services, found) if found else "")
                 self._problem = None
             except ClusterError as error:
-                self._body, self._problem = None, error
+                self._body = None
+                self._problem = error
                 return f"waits: {error.message}" if self.wanted else "switched off"
         return result if self.wanted else "switched off"
 

@@ -26,7 +26,8 @@ def link(rule: dict[str, Any]) -> str:
 
 def versions(report: dict[str, Any]) -> str:
     """Return for which firmware the rules are."""
-    own, peer = report["firmware"], report["peer_firmware"]
+    own = report["firmware"]
+    peer = report["peer_firmware"]
     ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}
     if len(ports) > 1:
         text = (

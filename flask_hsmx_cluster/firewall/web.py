@@ -25,8 +25,10 @@ def register(blueprint: Blueprint) -> None:
 @needs("view")
 def page() -> Answer:
     """Show the rules, and findings about rules that allow more."""
-    status, named = web_page.call("status"), _named()
-    problem, report = None, None
+    status = web_page.call("status")
+    named = _named()
+    problem = None
+    report = None
     try:
         report = firewall(named)
     except ClusterError as error:

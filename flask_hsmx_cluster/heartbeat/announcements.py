@@ -15,8 +15,10 @@ from .topology import Membership
 
 #: Frames of a portion, and the time between two portions, s: after a take-over (a portion takes 2 ms), and for
 #: repetitions.
-AT_ONCE, AT_ONCE_S = 250, 0.001
-AGAIN, AGAIN_S = 20, 0.02
+AT_ONCE = 250
+AT_ONCE_S = 0.001
+AGAIN = 20
+AGAIN_S = 0.02
 #: A full queue is asked again after this time, s.
 FULL_S = 0.005
 
@@ -117,7 +119,8 @@ class Announcer:
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self._waiting: deque[tuple[str, bytes]] = deque()
-        self._portion, self._every_s = AT_ONCE, AT_ONCE_S
+        self._portion = AT_ONCE
+        self._every_s = AT_ONCE_S
         self.due = NEVER  #: when the next portion is due, boot time in s
 
     def announce(

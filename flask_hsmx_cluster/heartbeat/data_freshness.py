@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
+from ..core.health.data_freshness import DataFreshness
 from ..decision.model import NO_TERM, Role
 
 if TYPE_CHECKING:
@@ -14,22 +15,6 @@ if TYPE_CHECKING:
 
 #: Interval of recording that this gateway is in sync, s.
 IN_STEP_INTERVAL_S = 60.0
-
-
-@dataclass(frozen=True)
-class DataFreshness:
-    """This gateway's data compared with the peer's.
-
-    :param followed: the peer was the one that wrote last, as far as this one knows.
-    :param behind: this gateway serves although the peer's data may be newer.
-    :param in_step_at: wall time, ISO, at which this gateway last had all that the peer had; "" if not known.
-    :param degraded_at: wall time, ISO, since when this gateway, active, confirms its writes alone; "" if it does not.
-    """
-
-    followed: bool = False
-    behind: bool = False
-    in_step_at: str = ""
-    degraded_at: str = ""
 
 
 #: Without a shared database or a peer, there is nothing to compare.
@@ -59,7 +44,8 @@ class FreshnessTracker:
         found = standing(self.known, core, degraded_since, now, datetime.now(UTC))
         changed = replace(found, in_step_at="") != replace(self.known, in_step_at="")
         if changed or (found != self.known and now - self._written_at >= IN_STEP_INTERVAL_S):
-            self.known, self._written_at = found, now
+            self.known = found
+            self._written_at = now
             self._writer.keep("standing", lambda: self._writer.store.remember_standing(found))
 
 

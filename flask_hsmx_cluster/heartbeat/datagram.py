@@ -45,7 +45,14 @@ _KINDS = {kind.value: kind for kind in MessageType}
 _ROLES = {role.value: role for role in Role}
 _MOTIVES = {motive.value: motive for motive in HandoverReason}
 _MAC_SIZE = 32
-_LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED, _FORWARDS = 1, 2, 4, 8, 16, 32, 64, 128
+_LISTENING = 1
+_MAINTENANCE = 2
+_SERVED = 4
+_SPREAD = 8
+_SYNCHRONOUS = 16
+_ARBITER = 32
+_REQUIRED = 64
+_FORWARDS = 128
 #: The bits of a port's flags, in the order of the fields of :class:`PortReport`.
 _PORT_FLAGS = (1, 2, 4, 8, 16, 32, 64, 128)
 MAX_CAUSES = 16
@@ -161,8 +168,11 @@ class Codec:
         incarnation: bytes,
         challenges: Challenges,
     ) -> None:
-        self.cluster, self.node, self.peer = cluster, node, peer
-        self.keys, self.signing = keys, signing
+        self.cluster = cluster
+        self.node = node
+        self.peer = peer
+        self.keys = keys
+        self.signing = signing
         self.incarnation = incarnation
         self.counters: Counter[str] = Counter()
         self._challenges = challenges
@@ -261,7 +271,8 @@ class Codec:
         elif counter <= path.heard:
             return DropReason.REPLAY
         path.response = challenge
-        path.heard, path.heard_at = counter, now
+        path.heard = counter
+        path.heard_at = now
         sent = path.sent.get(echo)
         rtt = now - sent - echo_age_us / 1e6 if sent is not None else None
         return Received(
@@ -287,9 +298,11 @@ class Codec:
     def _accept(self, incarnation: bytes) -> None:
         self._peer_incarnation = incarnation
         self._challenge = self._challenges.draw()
-        self._newest, self._last_fresh = 0, (b"", 0.0)
+        self._newest = 0
+        self._last_fresh = (b"", 0.0)
         for path in self._paths.values():
-            path.heard, path.heard_at = 0, 0.0
+            path.heard = 0
+            path.heard_at = 0.0
 
 
 class Challenges:
@@ -336,7 +349,8 @@ def _pack_health(causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> byt
 
 @lru_cache(maxsize=8)
 def _parse_health(data: bytes, causes: int) -> tuple[frozenset[Cause], tuple[PortReport, ...]]:
-    first, rest = data[: causes * _CAUSE.size], data[causes * _CAUSE.size :]
+    first = data[: causes * _CAUSE.size]
+    rest = data[causes * _CAUSE.size :]
     return (
         # A later version may know more kinds.
         frozenset(Cause(CauseKind(kind), port) for kind, port in _CAUSE.iter_unpack(first) if kind in _CAUSE_KINDS),
@@ -401,7 +415,9 @@ class EvictionNotice:
     """
 
     def __init__(self, cluster: bytes, keys: Mapping[int, bytes], retired: Mapping[int, bytes]) -> None:
-        self._cluster, self._keys, self._retired = cluster, keys, retired
+        self._cluster = cluster
+        self._keys = keys
+        self._retired = retired
         self._sent_at: dict[str, float] = {}
 
     def answer(self, heartbeat: bytes, path: str, now: float) -> bytes | None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
+from ..core.health.ports import PortJson
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import AlarmStatus, FailoverResult
 from ..decision.model import Cause
 from .topology import Membership
 
@@ -12,14 +15,14 @@ from .topology import Membership
 class HeartbeatService(Protocol):
     """Any thread may call any method. It may block the caller, never the heartbeat."""
 
-    def snapshot(self) -> dict[str, Any]:
+    def snapshot(self) -> Snapshot:
         """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, pair_proofs, data, counters."""
 
     @property
     def role(self) -> str:
         """``standalone``, ``passive`` or ``active``. Unlike a snapshot, it does not wake the loop."""
 
-    def alarms(self) -> list[dict[str, Any]]:
+    def alarms(self) -> list[AlarmStatus]:
         """Return the alarms of a snapshot without waking the loop."""
 
     def apply(self, membership: Membership | None) -> None:
@@ -28,14 +31,22 @@ class HeartbeatService(Protocol):
         :raises NetworkError: the kernel refused; apply the former membership again.
         """
 
-    def request(self, action: str, **arguments: Any) -> dict[str, Any]:
-        """Carry out ``failover`` (``force``), ``take_over`` (``by``), ``maintenance`` (``on``, ``duration_s``,
-        ``force``) or ``restart`` (``within_s``; nothing else may be asked afterwards) and return its verb's result.
+    def fail_over(self, force: bool) -> FailoverResult:
+        """Hand the active role over to the other gateway.
 
-        :raises RequestRefused: not possible now; the message says why.
+        :raises RequestRefused: not possible now; the message says why. So do the next three methods.
         """
 
-    def ports(self) -> list[dict[str, Any]]:
+    def take_over(self, operator: str) -> None:
+        """End the wait for a gateway that is not heard, in an operator's name."""
+
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
+        """Switch maintenance on or off. An active gateway hands over first."""
+
+    def prepare_restart(self, within_s: float) -> None:
+        """Lease the addresses for that long, and fall silent: this process must end now."""
+
+    def ports(self) -> list[PortJson]:
         """Return this gateway's network ports as the verb ``ports`` does, own addresses only."""
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:

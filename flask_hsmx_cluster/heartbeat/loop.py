@@ -14,11 +14,14 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from ..agent.store.background_writer import StoreWriter
 from ..agent.workers import ReplicatorProcess, ServicesProcess
 from ..alarms import AlarmRegistry
+from ..core.health.ports import PortJson
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import AlarmStatus, FailoverResult
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
@@ -82,7 +85,8 @@ class HeartbeatLoop:
         services: ServicesProcess | None = None,
         arbiter: ArbiterClient | None = None,
     ) -> None:
-        self.writer, self._term_memory = writer, term_memory
+        self.writer = writer
+        self._term_memory = term_memory
         self._database = DatabaseClient(link, synchronous)
         self.services = ServicesClient(services, writer.record)
         self._arbiter = arbiter or ArbiterClient(None)
@@ -107,7 +111,7 @@ class HeartbeatLoop:
         self._reapply_failed = ""
         self._look_at = 0.0
         #: Called on a thread of its own when the cluster has gone on without this gateway.
-        self.step_aside: Callable[[], None] = lambda: None
+        self.withdraw: Callable[[], None] = lambda: None
         self._stepping_aside: threading.Thread | None = None
         #: The role, and until when it cannot change because the loop sleeps. A stall outlasts that time.
         self._asleep: tuple[Role | None, float] = (None, 0.0)
@@ -118,7 +122,7 @@ class HeartbeatLoop:
         """Run ``work`` on the loop's thread and return its result."""
         return self._selector.call(work, timeout_s)
 
-    def snapshot(self) -> dict[str, Any]:
+    def snapshot(self) -> Snapshot:
         return self.call(
             lambda: snapshot(
                 self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
@@ -130,10 +134,10 @@ class HeartbeatLoop:
         role, until = self._asleep
         return _ROLE_NAMES[role if boot_time_s() < until else self.call(self._role)]
 
-    def alarms(self) -> list[dict[str, Any]]:
+    def alarms(self) -> list[AlarmStatus]:
         return self._alarms.as_dicts(boot_time_s())
 
-    def ports(self) -> list[dict[str, Any]]:
+    def ports(self) -> list[PortJson]:
         shared = self.call(self._shared)
         return [port.as_dict(shared) for port in ports_now() if not is_virtual(port)]
 
@@ -143,7 +147,9 @@ class HeartbeatLoop:
     def peer_revision(self) -> int | None:
         if (runtime := self._runtime) is None:  # read on the caller's thread: waking the loop costs more
             return None
-        peer, heard_at, timing = runtime.core.peer, runtime.core.peer_at, runtime.core.plan.timing
+        peer = runtime.core.peer
+        heard_at = runtime.core.peer_at
+        timing = runtime.core.plan.timing
         heard = heard_at is not None and boot_time_s() - heard_at <= timing.path_down_s
         return peer.revision if peer and heard else None
 
@@ -194,18 +200,11 @@ class HeartbeatLoop:
         self.call(lambda: self._set_frames(membership, frames))
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
-    def request(self, action: str, **arguments: Any) -> dict[str, Any]:
-        force = bool(arguments.get("force"))
-        if action == "failover":
-            return self._hand_over(HandoverReason.REQUEST, force)
-        if action == "restart":
-            return self._leave_for_restart(float(arguments["within_s"]))
-        if action == "take_over":
-            self._ask_core(events.TakeOverRequested(str(arguments["by"])))
-            return {}
-        if action == "maintenance":
-            return self._maintain(bool(arguments["on"]), int(arguments.get("duration_s", 3600)), force)
-        raise RequestRefused(Sentence("There is no action %(action)s.", action=repr(action)))
+    def fail_over(self, force: bool) -> FailoverResult:
+        return self._hand_over(HandoverReason.REQUEST, force)
+
+    def take_over(self, operator: str) -> None:
+        self._ask_core(events.TakeOverRequested(operator))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
@@ -256,9 +255,11 @@ class HeartbeatLoop:
         while not self._stopping:
             runtime = self._runtime
             due = min(runtime.deadline(), slow_at) if runtime else slow_at
-            self._asleep, before = (runtime.core.role if runtime else None, due), boot_time_s()
+            self._asleep = (runtime.core.role if runtime else None, due)
+            before = boot_time_s()
             ready = self._selector.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
-            self._asleep, now = (None, 0.0), boot_time_s()
+            self._asleep = (None, 0.0)
+            now = boot_time_s()
             take_turn(self._runtime, due, now, ready)
             self._selector.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):
@@ -416,7 +417,8 @@ class HeartbeatLoop:
 
     def _carry_over(self, old: NodeRuntime, new: NodeRuntime) -> None:
         """Addresses that are shared no more go, those that stay are renewed, new ones come: without a gap."""
-        kept, routes = set(new.lease.addresses), set(new.lease.routes)
+        kept = set(new.lease.addresses)
+        routes = set(new.lease.routes)
         gone = [address for address in old.lease.addresses if address not in kept]
         gone_routes = [route for route in old.lease.routes if route not in routes]
         if gone or gone_routes:
@@ -490,7 +492,7 @@ class HeartbeatLoop:
 
     def _evicted(self) -> None:
         if self._stepping_aside is None or not self._stepping_aside.is_alive():
-            self._stepping_aside = threading.Thread(target=self.step_aside, name="step aside", daemon=True)
+            self._stepping_aside = threading.Thread(target=self.withdraw, name="step aside", daemon=True)
             self._stepping_aside.start()
 
     def _role(self) -> Role | None:
@@ -508,13 +510,11 @@ class HeartbeatLoop:
 
     # Helpers of the verbs -------------------------------------------------------------------------------
 
-    def _leave_for_restart(self, within_s: float) -> dict[str, Any]:
-        """Lease the addresses for that long, and fall silent: this process must end now."""
+    def prepare_restart(self, within_s: float) -> None:
         if self.call(lambda: self._runtime is not None):
             self._ask_core(events.RestartRequested(within_s))
-        return {"within_s": within_s}
 
-    def _hand_over(self, motive: HandoverReason, force: bool = False) -> dict[str, Any]:
+    def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
         result = self._ask_core(events.FailoverRequested(motive, force))
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
 
@@ -555,7 +555,7 @@ class HeartbeatLoop:
     def _peer_name(self) -> str:
         return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
 
-    def _maintain(self, on: bool, duration_s: int, force: bool) -> dict[str, Any]:
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
         def look() -> tuple[bool, bool]:
             if self._runtime is None:
                 raise RequestRefused(
@@ -578,7 +578,6 @@ class HeartbeatLoop:
                 self._runtime.tell(events.MaintenanceSet(on))
 
         self.call(switch)
-        return {"on": on, "left_s": duration_s if on else 0}
 
     def _reapply(self, membership: Membership) -> None:
         """Apply the membership again, unless it was replaced or left meanwhile."""

@@ -74,7 +74,8 @@ class Pinger:
         taken = Counter[str]()
         first: dict[str, bytes] = {}
         for address, source in sources.items():
-            name, target = address.port, address.interface.ip.packed
+            name = address.port
+            target = address.interface.ip.packed
             taken[name] += 1
             if name not in reports or name not in counts or taken[name] > MAX_PER_PORT:
                 continue
@@ -168,7 +169,8 @@ class Routing:
         :raises NetworkError: the kernel did not answer.
         """
         if self._held != runtime.holds():
-            self._held, self._faults = runtime.holds(), {}
+            self._held = runtime.holds()
+            self._faults = {}
         self._checks.rotate(-CHECKS_PER_TICK)
         for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
             fault = check(runtime)
@@ -180,7 +182,8 @@ class Routing:
         return [fault for fault in self._faults.values() if fault]
 
     def _forwarding(self, port: str, forwarder: tuple[str, int], runtime: NodeRuntime) -> PortFault | None:
-        (device, version), core = forwarder, runtime.core
+        (device, version) = forwarder
+        core = runtime.core
         on = forwards(device, version)
         self._forwards[forwarder] = bool(on)
         if on or (version == 4 and core.peer and core.peer.revision == core.plan.revision and core.peer.forwards):
@@ -339,8 +342,11 @@ class Reachability:
         """
         if runtime is not self._runtime or self._routing is None:
             if self._runtime is None or self._runtime.membership.settings != runtime.membership.settings:
-                self._sources, self._lost_own = {}, set()
-            self._runtime, self._routing, self._own = runtime, Routing(runtime), None
+                self._sources = {}
+                self._lost_own = set()
+            self._runtime = runtime
+            self._routing = Routing(runtime)
+            self._own = None
         if runtime.reconciler.own != self._own:
             self._take_own_addresses(runtime)
             self._overlaps = list(self._find_overlaps(runtime))
@@ -359,7 +365,8 @@ class Reachability:
         _report_health(runtime, ill)
 
     def _take_own_addresses(self, runtime: NodeRuntime) -> None:
-        self._own, before = runtime.reconciler.own, self._sources
+        self._own = runtime.reconciler.own
+        before = self._sources
         self._sources = {
             address: ip_address(own.address).packed
             for address in runtime.lease.addresses

@@ -14,9 +14,11 @@ from ..sentence import Sentence
 #: Interval of comparisons, s. An active gateway gets no notifications of added addresses with a lifetime.
 INTERVAL_S = 30.0
 #: The same repair is recorded this often at most, and any repair this often, s.
-SAME_EVENT_INTERVAL_S, EVENT_INTERVAL_S = 600.0, 10.0
+SAME_EVENT_INTERVAL_S = 600.0
+EVENT_INTERVAL_S = 10.0
 #: A copy found this many times within this period, s, is being restored by another program.
-RETURNS, RETURNS_WITHIN_S = 3, 30.0
+RETURNS = 3
+RETURNS_WITHIN_S = 30.0
 
 
 def find_strays(shared: Sequence[SharedAddress], held: Sequence[KernelAddress], active: bool) -> list[KernelAddress]:
@@ -64,13 +66,16 @@ class Reconciler:
     """Keeps the shared addresses on the active gateway, in their order, and every copy of them off both gateways."""
 
     def __init__(self, requests: RequestSocket, lease: AddressLease, writer: StoreWriter) -> None:
-        self._requests, self._lease, self._writer = requests, lease, writer
+        self._requests = requests
+        self._lease = lease
+        self._writer = writer
         self.shared = frozenset(text for _device, text in lease.keys)
         #: The machine's other addresses at the last comparison.
         self.own: list[KernelAddress] = []
         self.due_at = float("-inf")
         self.repairs = 0
-        self._recorded_at, self._recorded = float("-inf"), ""
+        self._recorded_at = float("-inf")
+        self._recorded = ""
         self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
         #: The last address order that could not be improved.
         self._settled: list[Key] = []
@@ -135,7 +140,8 @@ class Reconciler:
         evidence = tuple(sorted(addresses))
         what = f"{text} {evidence}"
         if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
-            self._recorded_at, self._recorded = now, what
+            self._recorded_at = now
+            self._recorded = what
             self._writer.record("mended", "warning", text, evidence)
 
 

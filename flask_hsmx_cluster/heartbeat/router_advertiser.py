@@ -31,15 +31,19 @@ from . import topology
 from .devices import mac_of
 
 #: Shortest and longest interval between unsolicited advertisements, s.
-MIN_S, MAX_S = 200.0, 600.0
+MIN_S = 200.0
+MAX_S = 600.0
 #: Number and interval (s) of the initial advertisements after a takeover.
-FIRST, FIRST_INTERVAL_S = 3, 4.0
+FIRST = 3
+FIRST_INTERVAL_S = 4.0
 #: Longest delay of a solicited advertisement, and shortest interval between any two, s.
-ANSWER_WITHIN_S, APART_S = 0.5, 3.0
+ANSWER_WITHIN_S = 0.5
+APART_S = 3.0
 #: Ports served in one turn of the loop.
 AT_ONCE = 32
 #: Other routers remembered on a port, and how long a mute one is shown at most, s.
-OTHERS_KEPT, MAX_OTHERS_S = 8, 1800.0
+OTHERS_KEPT = 8
+MAX_OTHERS_S = 1800.0
 
 
 class Wire(Protocol):
@@ -123,14 +127,17 @@ class Advertiser:
         """Advertise from now on: the addresses are in."""
         self._active = True
         for port in self._ports.values():
-            port.due, port.first, port.since = now, FIRST, None
+            port.due = now
+            port.first = FIRST
+            port.since = None
         self._arm()
 
     def stop(self) -> None:
         """Stop without a final advertisement: the peer continues as the same router."""
         self._active = False
         for port in self._ports.values():
-            port.due, port.since = NEVER, None
+            port.due = NEVER
+            port.since = None
         self._arm()
 
     def take_leave(self) -> None:
@@ -155,11 +162,14 @@ class Advertiser:
                 self._ports[name] = before
             else:
                 port.advertisement = _ended(before.advertisement, port.plan.advertisement)
-                port.since, port.last, port.others = before.since, before.last, before.others
+                port.since = before.since
+                port.last = before.last
+                port.others = before.others
         former._withdraw(gone)
         for port in self._ports.values():
             if port.due == NEVER:
-                port.due, port.first = max(now, port.last + APART_S), FIRST
+                port.due = max(now, port.last + APART_S)
+                port.first = FIRST
         self._arm()
 
     # The wire -------------------------------------------------------------------------------------------
@@ -194,11 +204,13 @@ class Advertiser:
             port.due = now + APART_S
             return
         port.first -= port.first > 0
-        port.last, port.since = now, now if port.since is None else port.since
+        port.last = now
+        port.since = now if port.since is None else port.since
         if port.first:
             port.due = now + FIRST_INTERVAL_S
         else:
-            port.advertisement, port.due = port.plan.advertisement, now + random.uniform(MIN_S, MAX_S)
+            port.advertisement = port.plan.advertisement
+            port.due = now + random.uniform(MIN_S, MAX_S)
 
     def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
         for plan, advertisement in ports if self._wire else ():
@@ -282,6 +294,7 @@ def advertiser_of(settings: Settings, found: Mapping[str, Port], devices: Mappin
     for name, advertisement in topology.advertised_of(settings).items():
         if name in found:
             carrier = devices.get(name, found[name])
-            source, mac = virtual_link_local(settings.cluster_id, name).ip, mac_of(carrier)
+            source = virtual_link_local(settings.cluster_id, name).ip
+            mac = mac_of(carrier)
             ports[name] = AdvertisedPort(advertisement, source, found[name].index, carrier.name, carrier.index, mac)
     return Advertiser(ports, AdvertisingSocket() if ports else None)

@@ -85,7 +85,8 @@ def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, 
 
     The former ends come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
     """
-    paths, former = {}, {}
+    paths = {}
+    former = {}
     for plan in plans:
         paths[plan.name] = UdpPath(plan.name, plan.tag, plan.ends)
         before = plan.former or (old.ends_before(plan.name, plan.ends) if old else None)
@@ -253,7 +254,8 @@ class NodeRuntime:
 
     def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
         """Handle carrier and address events, and repair unexpected changes."""
-        active, wrong = self.holds(), False
+        active = self.holds()
+        wrong = False
         for kind, _sequence, body in messages:
             if kind in (RTM_NEWLINK, RTM_DELLINK):
                 self._link_event(kind, body)
@@ -305,7 +307,8 @@ class NodeRuntime:
 
     def reconcile(self) -> None:
         """Compare the shared addresses in the kernel with what the role demands, and repair the difference."""
-        core, now = self.core, boot_time_s()
+        core = self.core
+        now = boot_time_s()
         if core.restart.over:
             return  # this agent ends, and the addresses have their long lease
         if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds()):
@@ -436,7 +439,9 @@ class NodeRuntime:
 
     def _record_outage(self, announced_at: float, released: bool) -> None:
         """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""
-        core, before, self._claimed_at = self.core, self._claimed_at, announced_at
+        core = self.core
+        before = self._claimed_at
+        self._claimed_at = announced_at
         if core.peer is None or not core.peer_was_active or self.announce_waits:
             return
         # A passive peer's heartbeats are no such sign, but its grant is: it follows the release at once.
@@ -547,7 +552,7 @@ class NodeRuntime:
 
     def _reserve(self, upto: int) -> None:
         def write() -> None:
-            self.writer.store.reserve_term(upto)
+            self.writer.store.terms.reserve(upto)
             self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
 
         self.writer.keep("terms", write)

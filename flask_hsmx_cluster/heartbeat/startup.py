@@ -17,13 +17,14 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ..agent.store.background_writer import StoreWriter
+from ..core.health.data_freshness import DataFreshness
 from ..decision.model import MAX_TERM, Start, Term
 from ..decision.takeover import TERM_BLOCK
 from ..errors import ClusterError
 from ..linux.clock import machine_boot_id
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..sentence import Sentence
-from .data_freshness import DataFreshness, seconds_ago
+from .data_freshness import seconds_ago
 
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
@@ -123,10 +124,10 @@ def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbe
     :param draw: returns a random number below its argument.
     :return: the first and the last one on disk.
     """
-    before = writer.store.reserved_term()
+    before = writer.store.terms.highest_reserved()
     try:
         upto = min(before + TERM_BLOCK, MAX_TERM)
-        writer.store.reserve_term(upto)
+        writer.store.terms.reserve(upto)
         return before + 1, upto
     except ClusterError as error:
         # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high

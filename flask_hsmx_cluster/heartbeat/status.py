@@ -16,7 +16,7 @@ from .datagram import DropReason
 from .proofs import no_peer, pair_proofs
 
 if TYPE_CHECKING:
-    from .data_freshness import DataFreshness
+    from ..core.health.data_freshness import DataFreshness
     from .runtime import NodeRuntime
 
 #: Loss above this is an alarm, percent.
@@ -185,7 +185,8 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
 
 
 def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
-    peer, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
+    peer = core.peer
+    fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
         yield Alarm(
             "arbiter_differs",
@@ -246,7 +247,8 @@ def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
     """Yield those faults of the other gateway that cause alarms here, so that the operator looks there."""
     if core.peer is None or not core.peer_up():
         return
-    peer, causes = core.plan.peer_name, core.peer.causes
+    peer = core.plan.peer_name
+    causes = core.peer.causes
     silent_ports = {path.path.port for path in core.paths.values() if _state(core, path, now) == "down"}
     for index, name in enumerate(core.plan.ports):
         if name not in silent_ports:
@@ -296,7 +298,8 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
 
 
 def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
-    peer, since = core.plan.peer_name, known.in_step_at[:16].replace("T", " ")
+    peer = core.plan.peer_name
+    since = known.in_step_at[:16].replace("T", " ")
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
     if core.passive.waits_for_data():
         yield Alarm(
@@ -383,7 +386,8 @@ def snapshot(
             "arbiter": None,
             "counters": {},
         }
-    core, now = runtime.core, boot_time_s()
+    core = runtime.core
+    now = boot_time_s()
     return {
         "node": {
             "role": core.role.name.lower(),
@@ -428,7 +432,8 @@ def _health(causes: frozenset[Cause], core: Core) -> list[dict[str, Any]]:
 def _peer(core: Core, now: float) -> dict[str, Any] | None:
     if not core.plan.peer:
         return None
-    beat, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
+    beat = core.peer
+    fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     return {
         "id": core.plan.peer,
         "name": core.plan.peer_name,
@@ -443,7 +448,8 @@ def _peer(core: Core, now: float) -> dict[str, Any] | None:
 
 
 def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any]:
-    core, udp = runtime.core, runtime.udp.get(path.path.name)
+    core = runtime.core
+    udp = runtime.udp.get(path.path.name)
     state = _state(core, path, now)
     why = ""
     if state == "down":
@@ -468,14 +474,17 @@ def _virtual_ip(runtime: NodeRuntime, vip: Any, now: float) -> dict[str, Any]:
     refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
     reading, text = _reading(core, core.ports[vip.port], held, now)
     if held and (why := refusals.get(str(vip.address.ip))):
-        held, reading, text = False, "refused", Sentence("this gateway's kernel refuses it: %(why)s", why=why)
+        held = False
+        reading = "refused"
+        text = Sentence("this gateway's kernel refuses it: %(why)s", why=why)
     return {"address": str(vip.address), "port": vip.port, "held": held, "reading": reading, "text": text}
 
 
 def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
     if port.conflict(now):
         return "conflict", Sentence("another device (%(mac)s) uses it too", mac=port.conflict_mac.hex(":"))
-    no_carrier, peer = Sentence("%(port)s has no carrier", port=port.port), core.plan.peer_name
+    no_carrier = Sentence("%(port)s has no carrier", port=port.port)
+    peer = core.plan.peer_name
     if held:
         return ("held", Sentence("held by this gateway")) if port.carrier else ("no_carrier", no_carrier)
     reading = port.reading(now - 1.5, not core.peer_was_active, core.peer_at)
@@ -491,7 +500,8 @@ def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[st
 
 
 def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> dict[str, Any]:
-    core, seen = runtime.core, runtime.database.follower
+    core = runtime.core
+    seen = runtime.database.follower
     since = degraded_since(core)
     keys = ("streaming", "caught_up", "filled", "lag_bytes", "kept_bytes", "wal_status", "brake_ms")
     return {
@@ -513,7 +523,8 @@ def _stale(core: Core, known: DataFreshness, now: float) -> dict[str, Any] | Non
 
 
 def _phase_text(core: Core) -> str:
-    peer, arbiter = core.plan.peer_name, core.arbiter
+    peer = core.plan.peer_name
+    arbiter = core.arbiter
     if core.passive.waits_for_data():
         return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
     if core.phase is Phase.WAITING and arbiter.word is ArbiterReply.DENIED:
@@ -536,7 +547,8 @@ def _phase_text(core: Core) -> str:
 
 def _preference(core: Core) -> dict[str, Any] | None:
     """Return which gateway is preferred, and when it takes over again; None: none is."""
-    preference, plan = core.preference, core.plan
+    preference = core.preference
+    plan = core.plan
     if not plan.preferred or not plan.peer:
         return None
     left_s = preference.left_s()

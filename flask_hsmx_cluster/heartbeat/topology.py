@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network
 
+from ..core.settings.keys import Key
 from ..decision.model import ArbiterUse, Path, Plan
 from ..linux.ports import Port
 from ..linux.router_advertisement import Advertisement, Prefix, virtual_link_local
@@ -15,18 +16,6 @@ from ..settings.model import Settings, timing_of
 from ..values import Interface
 from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
 from .transport import UdpEnds
-
-
-@dataclass(frozen=True)
-class Key:
-    """A cluster key.
-
-    :param key_id: 1 to 255, named in every datagram and message.
-    :param secret: 32 bytes, the same on both gateways; never shown.
-    """
-
-    key_id: int
-    secret: bytes = field(repr=False)
 
 
 @dataclass(frozen=True)
@@ -131,7 +120,8 @@ def asked_of(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[st
     """
     if not settings.advanced.references:
         return {}
-    shared, found = shared_by_port(settings), {}
+    shared = shared_by_port(settings)
+    found = {}
     ours = {entry.address.ip for entries in shared.values() for entry in entries}
     for name, port in ports.items():
         networks = [entry.address.network for entry in shared.get(name, ()) if not entry.alias]

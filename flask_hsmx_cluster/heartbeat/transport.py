@@ -35,7 +35,9 @@ class UdpPath:
     """
 
     def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:
-        self.name, self.tag, self.ends = name, tag, ends
+        self.name = name
+        self.tag = tag
+        self.ends = ends
         self._socket: socket.socket | None = None
         self._inbox: Inbox  #: set with the socket
         self.problem: str = Sentence("not opened yet")
@@ -70,7 +72,9 @@ class UdpPath:
             )
             connection.close()
             return False
-        self._socket, self._inbox, self.problem = connection, Inbox(connection), ""
+        self._socket = connection
+        self._inbox = Inbox(connection)
+        self.problem = ""
         return True
 
     def close(self) -> None:
@@ -95,7 +99,9 @@ class EthernetPath:
     """A heartbeat path of raw Ethernet frames on one port; it needs no address of its own."""
 
     def __init__(self, name: str, tag: int, port: str) -> None:
-        self.name, self.tag, self.port = name, tag, port
+        self.name = name
+        self.tag = tag
+        self.port = port
         self.wire: PortSocket | None = None
         self.peer_mac: bytes | None = None
         self._to_group_at = float("-inf")

@@ -25,7 +25,10 @@ TIMEOUT_S = 0.1
 FIRST_COMMIT_TIMEOUT_S = 3.0
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
 #: The stage names of the services worker.
-BEFORE_ACTIVE, ACTIVE, BEFORE_PASSIVE, PASSIVE = "before_active", "after_active", "before_passive", "after_passive"
+BEFORE_ACTIVE = "before_active"
+ACTIVE = "after_active"
+BEFORE_PASSIVE = "before_passive"
+PASSIVE = "after_passive"
 #: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
 KEPT_LONGER_S = 2
 #: Maximum length of the arbiter's error text.
@@ -60,7 +63,8 @@ class DatabaseClient:
 
     def promote(self, term: Term, lease_s: float) -> bool:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
-        self._term, self._mode_known = term, False
+        self._term = term
+        self._mode_known = False
         sent = self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
         self._send("is_synchronous", term=term.counter)
         return sent
@@ -85,7 +89,8 @@ class DatabaseClient:
 
     def demote(self) -> bool:
         """Ask to make the database read-only."""
-        self.follower, self._granted = {}, Term(0, "")
+        self.follower = {}
+        self._granted = Term(0, "")
         return self._send("demote")
 
     def set_synchronous(self, on: bool) -> bool:
@@ -100,7 +105,7 @@ class DatabaseClient:
         return received
 
     def _send(self, verb: str, **arguments: Any) -> bool:
-        return self._link is not None and self._link.send(verb, **arguments)
+        return self._link is not None and self._link.send_by_name(verb, **arguments)
 
     def _events(self, message: dict[str, Any]) -> list[events.Event]:
         if message.get("event") == "follower":
@@ -112,7 +117,8 @@ class DatabaseClient:
                 self._filling_until = 0.0
                 self.follower = self.follower and {**self.follower, "filled": True}
             return [events.CommitSeen(waited)] if self._granted == self._term else []
-        ok, result = bool(message["ok"]), message.get("result") or {}
+        ok = bool(message["ok"])
+        result = message.get("result") or {}
         text = "" if ok else str(message["error"]["message"])
         self._log_result(str(message["verb"]), text)
         match message["verb"]:
@@ -169,7 +175,10 @@ class ServicesClient:
     def __init__(self, link: ServicesProcess | None, record: Record) -> None:
         self._link = link
         self._record = record
-        self._stage, self._turn, self._reason, self._released = PASSIVE, 0, "", False
+        self._stage = PASSIVE
+        self._turn = 0
+        self._reason = ""
+        self._released = False
         self._term = Term(0, "")
         #: whether any service or hook follows the role
         self.follow = False
@@ -187,7 +196,10 @@ class ServicesClient:
         :param reason: why the role changes, in words.
         :param released: the peer's active-only services have certainly stopped.
         """
-        self._stage, self._turn, self._reason, self._term = stage, self._turn + 1, reason, term
+        self._stage = stage
+        self._turn = self._turn + 1
+        self._reason = reason
+        self._term = term
         self._released = released
         return self._send_stage(boot_time_s()) and stage in self.awaited
 
@@ -203,7 +215,7 @@ class ServicesClient:
         return understood(self._link, self._events)
 
     def _send_stage(self, at: float) -> bool:
-        return self._link is not None and self._link.send(
+        return self._link is not None and self._link.send_by_name(
             "stage",
             at,
             stage=self._stage,
@@ -243,12 +255,12 @@ class ArbiterClient:
         """Ask whether a gateway may serve; False if that cannot even be sent."""
         ttl_s = math.ceil(timing.give_up_s) + KEPT_LONGER_S
         key = f"/hsmx-cluster/{cluster}/active"
-        return self.link is not None and self.link.send("ask", turn=turn, key=key, owner=node, ttl_s=ttl_s)
+        return self.link is not None and self.link.send_by_name("ask", turn=turn, key=key, owner=node, ttl_s=ttl_s)
 
     def leave(self) -> None:
         """Return the grant. If the message is lost, the grant expires."""
         if self.link is not None:
-            self.link.send("leave")
+            self.link.send_by_name("leave")
 
     def receive(self) -> list[events.Event] | None:
         """Return the answers as events; None when the process has gone."""
@@ -261,13 +273,15 @@ class ArbiterClient:
         """Note whether it answers."""
         if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
             self.since = boot_time_s()
-        self.answers, self.text = answers, text
+        self.answers = answers
+        self.text = text
 
     def _events(self, message: dict[str, Any]) -> list[events.Event]:
         if message["event"] == "seen":
             self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
             return []
-        word, at = WORDS[message["word"]], float(message["at"])
+        word = WORDS[message["word"]]
+        at = float(message["at"])
         if not 0 <= at <= boot_time_s():  # a proof from the future would never grow old
             raise ValueError(at)
         return [events.ArbiterAnswered(message["turn"], word, at)]

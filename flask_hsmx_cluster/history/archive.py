@@ -166,7 +166,7 @@ class Archive:
         """Return the id of a gateway's last row, by table."""
         return self._use(lambda db: {table: _newest(db, table, node)[0] for table in KEPT})
 
-    def heads(self) -> list[Head]:
+    def revision_state(self) -> list[Head]:
         """Return all events, by gateway and id."""
         query = (
             "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
@@ -174,9 +174,10 @@ class Archive:
         )
         return self._use(lambda db: list(map(Head._make, db.execute(query))))
 
-    def bodies(self, heads: Iterable[Head]) -> dict[Head, Json]:
+    def bodies(self, revision_state: Iterable[Head]) -> dict[Head, Json]:
         """Return events as the verb ``events`` of their gateway shows them."""
-        query, wanted = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?", list(heads)
+        query = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?"
+        wanted = list(revision_state)
         return self._use(
             lambda db: {head: _event(body) for head in wanted for [body] in db.execute(query, (head.node, head.id))}
         )
@@ -185,7 +186,8 @@ class Archive:
         """Return a gateway's events after an id, oldest first, as many as fit."""
 
         def read(db: sqlite3.Connection) -> list[Json]:
-            found, left = [], most_bytes
+            found = []
+            left = most_bytes
             for [body] in db.execute(f"SELECT body FROM event WHERE {_OF_NODE} AND id > ? ORDER BY id", (node, after)):
                 found.append(_event(body))
                 if (left := left - len(body)) <= 0:

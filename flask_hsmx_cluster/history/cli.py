@@ -81,7 +81,8 @@ def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
     say(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {found['total']}")
     for entry in found["incidents"]:
         outage = f" (outage {text.outage(entry)})" if entry["outage"] else ""
-        at, sign = format_time(entry["at"], "seconds"), text.incident_sign(entry)[1]
+        at = format_time(entry["at"], "seconds")
+        sign = text.incident_sign(entry)[1]
         say(f"{at} {sign} {entry['id']}  {text.title(entry)}{outage}")
         say(f"    {text.reason(entry)}")
     if found["before"]:

@@ -28,7 +28,9 @@ class Axis:
     """The time axis of an answer to ``history`` or ``graphs``."""
 
     def __init__(self, answer: Json) -> None:
-        self._span, self._since, self._until = answer["span"], _seconds(answer["since"]), _seconds(answer["until"])
+        self._span = answer["span"]
+        self._since = _seconds(answer["since"])
+        self._until = _seconds(answer["until"])
 
     def x(self, at: str | float) -> float:
         seconds = _seconds(at) if isinstance(at, str) else at
@@ -83,11 +85,13 @@ class Graph(NamedTuple):
 
 def graphs(answer: Json) -> list[Graph]:
     """Return the graphs of an answer to the verb ``graphs``."""
-    axis, found = Axis(answer), []
+    axis = Axis(answer)
+    found = []
     for name, (title, hint) in text.metrics().items():
         points = answer["series"].get(name, [])
         top = _top(name, max((point["max"] for point in points), default=0))
-        mean, peaks = "", ""
+        mean = ""
+        peaks = ""
         for run in _runs(points, answer["step_s"]):
             edges = [_seconds(point["at"]) for point in run]
             xs = [axis.x(at) for at in (*edges, edges[-1] + answer["step_s"])]

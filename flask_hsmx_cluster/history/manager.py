@@ -33,7 +33,8 @@ PAGES = 10
 #: A reader makes the job run at once if the copy is older than this, s.
 FRESH_S = 10.0
 #: Limits of the events in one incident: their number, and their characters.
-MAX_STORY, MAX_STORY_SIZE = 300, 120_000
+MAX_STORY = 300
+MAX_STORY_SIZE = 120_000
 #: The latest times without an active gateway that are listed.
 MAX_GAPS = 100
 _NO_RECORD = Record((), (), 0.0)
@@ -54,10 +55,12 @@ class HistoryManager(Manager):
     """:param soon: runs a job now."""
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
-        self._cluster, self._soon = cluster, soon
+        self._cluster = cluster
+        self._soon = soon
         self.archive = Archive(Path(cluster.config.state_dir) / FILE_NAME)
         self._recorder = Recorder(cluster, rpc, self.archive)
-        self._started_at, self._asked_at = boot_time_s(), -math.inf
+        self._started_at = boot_time_s()
+        self._asked_at = -math.inf
         self._more = False
         self._problem = ""  # why the other gateway's rows may be missing
         self._reading = threading.Lock()
@@ -75,7 +78,8 @@ class HistoryManager(Manager):
         return CATCH_UP_INTERVAL_S if self._more or starting else SAMPLE_INTERVAL_S
 
     def _copy(self, pages: int = PAGES) -> str:
-        self._asked_at, self._more = boot_time_s(), False
+        self._asked_at = boot_time_s()
+        self._more = False
         self._more = not self._recorder.copy_own(pages)
         peer = self._cluster.heartbeat.snapshot()["peer"]
         self._problem = self._copy_peer(peer, pages) if peer else ""
@@ -118,10 +122,12 @@ class HistoryManager(Manager):
 
     def gateways(self) -> list[tuple[str, str]]:
         """Return id and name of the members, in the same order on both."""
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             return [(self._cluster.node_id, self._cluster.config.node_name)]
-        return sorted(((node.node_id, node.name) for node in heads.applied.settings.nodes), key=lambda pair: pair[::-1])
+        return sorted(
+            ((node.node_id, node.name) for node in revision_state.applied.settings.nodes), key=lambda pair: pair[::-1]
+        )
 
     # Verbs ----------------------------------------------------------------------------------------------
 
@@ -149,10 +155,10 @@ class HistoryManager(Manager):
         }
 
     def _strip(self, since: float, until: float, limit: int, before: float) -> _Strip:
-        heads = self.archive.heads()
-        events = timeline.in_order(heads)
+        revision_state = self.archive.revision_state()
+        events = timeline.in_order(revision_state)
         members = self.gateways()
-        lanes = self._lanes([node for node, _ in members], heads, until)
+        lanes = self._lanes([node for node, _ in members], revision_state, until)
         candidates = [gap for gap in gaps.find(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
         bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
         incidents = [incident for incident in timeline.incidents(events) if since <= incident.lead.at < until]
@@ -162,9 +168,11 @@ class HistoryManager(Manager):
             self._list(incidents, until - since, limit, before),
         )
 
-    def _lanes(self, members: Sequence[str], heads: Sequence[Head], until: float) -> dict[str, Lane]:
+    def _lanes(self, members: Sequence[str], revision_state: Sequence[Head], until: float) -> dict[str, Lane]:
         """Return the lanes of the members and of former members, by id."""
-        records = {node: self._record(node, heads) for node in {*members, *(head.node for head in heads)}}
+        records = {
+            node: self._record(node, revision_state) for node in {*members, *(head.node for head in revision_state)}
+        }
         lanes = {}
         for node, record in records.items():
             others = (records[member] for member in members if member != node)
@@ -188,8 +196,9 @@ class HistoryManager(Manager):
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }
 
-    def _record(self, node: str, heads: Sequence[Head]) -> Record:
-        edges, events = self.archive.edges(node), [event for event in heads if event.node == node]
+    def _record(self, node: str, revision_state: Sequence[Head]) -> Record:
+        edges = self.archive.edges(node)
+        events = [event for event in revision_state if event.node == node]
         if node == self._cluster.node_id:
             return Record([*edges, *list(self._recorder.pending)], events, math.inf)
         return Record(edges, events, max(self.archive.newest(table, node)[1] for table in KEPT))
@@ -202,14 +211,16 @@ class HistoryManager(Manager):
         """
         problem = self.refresh(wait=True)
         with self._reading:
-            events = timeline.in_order(self.archive.heads())
+            events = timeline.in_order(self.archive.revision_state())
             found = timeline.incidents(events)
         link = f"{self._cluster.node_id[:8]}-{link}" if link.isdigit() else link
         incident = _find(link, events, found)
         around = timeline.story(incident, events)
         first = max(0, min(around.index(incident.events[0]) - 20, len(around) - MAX_STORY))
         story = around[first : first + MAX_STORY]
-        bodies, shown, size = self.archive.bodies({*story, *incident.telling}), [], 0
+        bodies = self.archive.bodies({*story, *incident.telling})
+        shown = []
+        size = 0
         for head in filter(bodies.__contains__, story):
             body = bodies[head]
             size += sum(len(ascii(text)) for text in (body["text"], *body["evidence"]))

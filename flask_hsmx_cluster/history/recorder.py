@@ -26,7 +26,8 @@ EDGE_INTERVAL_S = 3600.0
 #: Samples that wait in memory while the disk is full.
 MAX_PENDING = 1440
 #: Limits of one reply to the other gateway.
-PAGE_BYTES, PAGE_SAMPLES = 150_000, 1000
+PAGE_BYTES = 150_000
+PAGE_SAMPLES = 1000
 #: Events read from the node store at once; it is locked meanwhile.
 STORE_PAGE = 100
 PEER_TIMEOUT_S = 2.0
@@ -69,14 +70,18 @@ class Recorder:
     """Thread-safe. No lock is held while the other gateway is asked."""
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, archive: Archive) -> None:
-        self._cluster, self._rpc, self._archive = cluster, rpc, archive
+        self._cluster = cluster
+        self._rpc = rpc
+        self._archive = archive
         self._lock = threading.Lock()
         self._started = time.time()
         self._last: Sample | None = None
         self._sampled_at = self._edge_at = 0.0  # boot time
         self._recorded = -1  # the node store's count of events at the last sample
         self._copied = (-1, -1)  # that count, and the archive's, when all own events were in the archive
-        self._node, self._inherited = "", 0  # this gateway's id, and the last event from before it had that id
+        # this gateway's id, and the last event from before it had that id
+        self._node = ""
+        self._inherited = 0
         self._recorded_cluster: RecordedCluster | None = None  # as in the archive
         self.pending: deque[Sample] = deque(maxlen=MAX_PENDING)
         rpc.handle("history", self._answer)
@@ -88,9 +93,13 @@ class Recorder:
 
         :param only_changes: store it only if a role or the event log has changed since the last sample.
         """
-        role, peer_role = seen["node"]["role"], seen["peer"]["role"] if seen["peer"] else ""
+        role = seen["node"]["role"]
+        peer_role = seen["peer"]["role"] if seen["peer"] else ""
         with self._lock:
-            last, at, now, recorded = self._last, time.time(), boot_time_s(), self._cluster.store.recorded
+            last = self._last
+            at = time.time()
+            now = boot_time_s()
+            recorded = self._cluster.store.recorded
             moved = last is None or (role, peer_role) != (last.role, last.peer_role)
             jumped = last is not None and abs(at - last.at - (now - self._sampled_at)) > 5
             happened = recorded != self._recorded
@@ -99,11 +108,14 @@ class Recorder:
             if last is None:
                 number, off_since = self._resume()
             else:
-                number, off_since = last.id, last.at if now - self._sampled_at > GAP_S else None
+                number = last.id
+                off_since = last.at if now - self._sampled_at > GAP_S else None
             edge = moved or jumped or happened or off_since is not None or now - self._edge_at > EDGE_INTERVAL_S
             # Ids follow the clock, so they also rise after a damaged file was deleted.
             self._last = Sample(max(number + 1, int(at)), at, role, peer_role, off_since, int(edge), *_values(seen))
-            self._sampled_at, self._edge_at, self._recorded = now, now if edge else self._edge_at, recorded
+            self._sampled_at = now
+            self._edge_at = now if edge else self._edge_at
+            self._recorded = recorded
             self.pending.append(self._last)
             self._archive.add(self._cluster.node_id, samples=list(self.pending))
             self.pending.clear()
@@ -115,7 +127,7 @@ class Recorder:
             return 0, None
         times = (_seconds(event["at"]) for event in self._cluster.store.events(20))
         at = max([at, *(when for when in times if when < self._started)])
-        if self._cluster.heads() is not None:
+        if self._cluster.revision_state() is not None:
             booted = boot_time_s() < time.time() - at
             minutes = max(1, math.ceil((self._started - at) / 60))
             self._cluster.store.record(
@@ -128,7 +140,9 @@ class Recorder:
 
     def copy_own(self, pages: int) -> bool:
         """Copy new events from the node store. Return whether none is left."""
-        store, node, recorded = self._cluster.store, self._cluster.node_id, self._cluster.store.recorded
+        store = self._cluster.store
+        node = self._cluster.node_id
+        recorded = self._cluster.store.recorded
         self._follow_identity()
         former = self._follow_cluster()
         if (recorded, self._archive.changes) == self._copied:
@@ -159,11 +173,13 @@ class Recorder:
     def _follow_cluster(self) -> int:
         """Restart the history in another cluster. Return this gateway's last event of a former cluster, or 0."""
         with self._lock:
-            heads, node = self._cluster.heads(), self._cluster.node_id
+            revision_state = self._cluster.revision_state()
+            node = self._cluster.node_id
             known = self._recorded_cluster = self._recorded_cluster or self._archive.recorded_cluster()
-            if heads is not None and (cluster := heads.applied.settings.cluster_id) != known.cluster:
+            if revision_state is not None and (cluster := revision_state.applied.settings.cluster_id) != known.cluster:
                 # Nothing was copied since the change. Events up to leaving may not have been copied either.
-                copied, latest = self._archive.newest("event", node)[0], self._cluster.store.events(STORE_PAGE)
+                copied = self._archive.newest("event", node)[0]
+                latest = self._cluster.store.events(STORE_PAGE)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if known.cluster else 0
                 self._archive.enter(RecordedCluster(cluster, node, after), drop=bool(known.cluster))
@@ -192,7 +208,8 @@ class Recorder:
                 Sentence("Install the same version on both gateways."),
             ) from None
         # As in NTP. An offset within the measurement error counts as 0, because both clocks may be exact.
-        least, most = page["sent"] - answered, page["received"] - asked
+        least = page["sent"] - answered
+        most = page["received"] - asked
         offset = 0.0 if least <= 0 <= most else (least + most) / 2
 
         def here(at: float) -> float:
@@ -212,7 +229,8 @@ class Recorder:
         return reached == after or all(reached[table] >= page["newest"][table] for table in KEPT)
 
     def _answer(self, _sender: str, arguments: Json) -> Json:
-        received, node = time.time(), self._cluster.node_id
+        received = time.time()
+        node = self._cluster.node_id
         try:
             after = read(_Cursors, arguments)
         except ValueError:

@@ -29,7 +29,8 @@ from .timeline import iso
 #: Log lines kept in memory.
 MEMORY_LINES = 500
 #: Limits in bytes of JSON: of a page of events, and of any part.
-EVENTS_BYTES, PART_BYTES = 400_000, 600_000
+EVENTS_BYTES = 400_000
+PART_BYTES = 600_000
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
 SHOWN_KEYS = (
     "state_dir",
@@ -77,7 +78,9 @@ class Support:
         status: Callable[[], Json],
         settings: Callable[[], Json],
     ) -> None:
-        self._cluster, self._rpc, self._history = cluster, rpc, history
+        self._cluster = cluster
+        self._rpc = rpc
+        self._history = history
         self._parts: dict[str, Callable[[], Any]] = {
             "versions": lambda: machine.versions(self._cluster.config.firmware_version),
             "status": lambda: masked("status", status()),
@@ -127,15 +130,23 @@ class Support:
 
     def _secrets(self) -> set[str]:
         """Return every secret that this agent knows. Old events and log lines may quote those of former revisions."""
-        store, config, heads = self._cluster.store, self._cluster.config, self._cluster.heads()
+        store = self._cluster.store
+        config = self._cluster.config
+        revision_state = self._cluster.revision_state()
         found = secrets_in([config.database_url, json.loads(config.services or "{}")])
         for key in (*store.keys(), *store.retired_keys()):
             found |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
-        present = (heads.applied, heads.prepared, heads.conflict, heads.there) if heads else ()
+        present = (
+            (revision_state.applied, revision_state.prepared, revision_state.conflict, revision_state.there)
+            if revision_state
+            else ()
+        )
         former = {}
-        for digest in store.kept_revisions(heads.lineage if heads else ()).values():
+        for digest in store.revisions.kept_revisions(revision_state.lineage if revision_state else ()).values():
             with suppress(ClusterError):  # a damaged revision must not prevent the file
-                former[digest] = self._former[digest] if digest in self._former else _secrets_of(store.revision(digest))
+                former[digest] = (
+                    self._former[digest] if digest in self._former else _secrets_of(store.revisions.revision(digest))
+                )
         self._former = former
         return found.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
 

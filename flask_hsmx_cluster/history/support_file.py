@@ -59,7 +59,8 @@ class _Agent:
 
 def collect(call: Callable[..., Json]) -> Json:
     """Return the content of the support file. ``missing`` names each part that it lacks, and why."""
-    agent, missing = _Agent(call), list[Json]()
+    agent = _Agent(call)
+    missing = list[Json]()
     try:
         status = agent("status")
     except ClusterError:
@@ -84,7 +85,9 @@ def collect(call: Callable[..., Json]) -> Json:
 
 def _add_without_agent(found: Json, failure: ClusterError) -> None:
     """Add the agent's error, and those missing parts of this gateway that this process can read itself."""
-    own, secrets, added = found["gateways"][0], _secrets(), {}
+    own = found["gateways"][0]
+    secrets = _secrets()
+    added = {}
     if own["versions"] is None:
         added["versions"] = redacted(machine.versions(_firmware()), secrets)
     if own["journal"] is None and (lines := machine.journal()):
@@ -117,7 +120,8 @@ def _secrets() -> set[str]:
 
 def _gateway(call: Callable[..., Json], node: Json, peer: bool, missing: list[Json]) -> Json:
     found: Json = {"name": node["name"], "node_id": node["id"], **dict.fromkeys(SUPPORT_PARTS)}
-    deadline, why = time.monotonic() + PEER_TIMEOUT_S, ""
+    deadline = time.monotonic() + PEER_TIMEOUT_S
+    why = ""
     for part in SUPPORT_PARTS:
         if part == "events" or not (peer and time.monotonic() > deadline):
             try:

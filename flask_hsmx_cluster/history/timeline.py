@@ -83,7 +83,8 @@ def lane(own: Record, other: Record, until: float) -> list[Point]:
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
     )
-    states, points = ["unknown", "unknown"], [(0.0, "unknown")]
+    states = ["unknown", "unknown"]
+    points = [(0.0, "unknown")]
     for at, source, state in changes:
         if at >= until:
             break
@@ -239,13 +240,13 @@ def _rank(event: Head) -> int:
     return _RANKS.get(event.severity, 0)
 
 
-def in_order(heads: Iterable[Head]) -> list[Head]:
+def in_order(revision_state: Iterable[Head]) -> list[Head]:
     """Return both gateways' events by time.
 
     In a handover one gateway releases the role before the other one takes it. The two events are milliseconds apart,
     which is less than the clocks can be compared, so their known order overrides their times.
     """
-    found = sorted(heads)
+    found = sorted(revision_state)
     for index, event in enumerate(found):
         if _is_handover(event):
             start = bisect_left(found, event.at - HANDOVER_S, hi=index, key=_AT)
@@ -281,13 +282,15 @@ def incidents(events: Sequence[Head]) -> list[Incident]:
 
 def _moves(events: Sequence[Head]) -> set[Head]:
     """Return the events of failovers. Creating the cluster and restarting an agent also record ``active``."""
-    found, latest = set(), dict[str, Head]()
+    found = set()
+    latest = dict[str, Head]()
     holder = None  # the gateway that was active last; "": it has given the role up
     for event in events:
         if event.kind == "active":
             if holder not in (None, event.node):
                 found.add(event)
-            holder, latest[event.node] = event.node, event
+            holder = event.node
+            latest[event.node] = event
         elif event.kind == "passive":
             found.add(event)
             holder = "" if holder in (None, event.node) else holder

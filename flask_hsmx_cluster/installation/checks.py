@@ -135,7 +135,8 @@ def _await_proofs() -> dict[str, Any]:
 
 def _ask(config: AgentConfig) -> Machine:
     try:
-        status, held = state().call("status"), state().call("settings")
+        status = state().call("status")
+        held = state().call("settings")
         if not held["formed"]:
             return Machine(config, status)
         preflight = state().call("preflight", settings=None)
@@ -311,7 +312,8 @@ def _without_group(uid: int, gid: int) -> str:
 
 def _web_answers(here: Machine) -> Iterator[Finding]:
     """Send an invalid message to this gateway's endpoint for the peer."""
-    address, port = next(iter(here.links()), "127.0.0.1"), here.config.http_port
+    address = next(iter(here.links()), "127.0.0.1")
+    port = here.config.http_port
     where = f"{address}, TCP port {port}"
     connection = http.client.HTTPConnection(address, port, timeout=_WEB_TIMEOUT_S)
     try:

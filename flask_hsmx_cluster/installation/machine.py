@@ -102,7 +102,8 @@ class Installer:
     """
 
     def __init__(self, config: Config, run: Callable[..., str] = run) -> None:
-        self._config, self._run = config, run
+        self._config = config
+        self._run = run
         self.changes: list[Change] = []
         #: The web app must be restarted to have its new group; the agent runs with a unit that was replaced.
         self.restart_web = self.renewed = False
@@ -116,7 +117,8 @@ class Installer:
         """
         _require_root()
         web = [self._web_user(uid) for uid in self._config.allowed_uids if uid]
-        user, group = site.account("User"), site.account("Group")
+        user = site.account("User")
+        group = site.account("Group")
         if user == USER:  # else it is the site's own
             self._make_user()
         for name in web if group else ():

@@ -59,7 +59,8 @@ class Site:
 def render(site: Site, shipped: str | None = None) -> str:
     """Return the unit for a machine: the shipped one with this machine's paths, and with the site's own settings."""
     text = SHIPPED.read_text() if shipped is None else shipped
-    stated, former = read(text), read(site.former)
+    stated = read(text)
+    former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
     within = name != site.state_dir and "/" not in name
     values = {
@@ -144,7 +145,8 @@ def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[st
     """
     here = read(installed)
     for key, values in read(SHIPPED.read_text() if shipped is None else shipped).items():
-        present, wanted = " ".join(here.get(key, [])), " ".join(values)
+        present = " ".join(here.get(key, []))
+        wanted = " ".join(values)
         if _OWN.fullmatch(key):
             continue
         if key == "AmbientCapabilities":  # it may have more

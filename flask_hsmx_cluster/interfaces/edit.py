@@ -19,7 +19,8 @@ from ..values import Json
 from . import config
 
 #: Unmatched ports that are reported, and the characters shown of a name.
-MAX_REPORTED, NAME_SHOWN = 20, 32
+MAX_REPORTED = 20
+NAME_SHOWN = 32
 #: Kinds of dial-up ports. The access concentrator assigns their addresses.
 _DIALLED = frozenset({"ppp", "tun"})
 
@@ -276,7 +277,8 @@ def report(
     """
     if not held["formed"]:
         raise RequestRefused(_("This gateway is not in a cluster."), _("Create a cluster, or join one."))
-    settings, node_id = held["settings"], held["node_id"]
+    settings = held["settings"]
+    node_id = held["node_id"]
     peer_id = next((node["node_id"] for node in settings["nodes"] if node["node_id"] != node_id), "")
     shown = rows(settings, node_id, ports)
     peer = fetched(settings, peer_id, [row.port for row in shown], peer_ports or [])

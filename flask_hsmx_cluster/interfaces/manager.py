@@ -9,7 +9,8 @@ from ..alarms import Alarm, AlarmRegistry
 from .other_managers import check_forwarding, check_managers, in_words, managers_of
 
 #: Periods of the jobs, s.
-RESTORE_INTERVAL_S, WATCH_INTERVAL_S = 5.0, 60.0
+RESTORE_INTERVAL_S = 5.0
+WATCH_INTERVAL_S = 60.0
 
 
 class InterfaceManager(Manager):
@@ -31,10 +32,10 @@ class InterfaceManager(Manager):
 
     def watch(self) -> str:
         """Update the alarms, and describe the other programs."""
-        if (heads := self._cluster.heads()) is None:
+        if (revision_state := self._cluster.revision_state()) is None:
             self._alarms = []
             return "not in a cluster"
-        settings = heads.applied.settings
+        settings = revision_state.applied.settings
         managers = managers_of(settings)
         found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
         self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found]

@@ -24,7 +24,9 @@ from ..sentence import Sentence
 from ..settings.model import Settings
 
 #: Bytes read of a file, files looked at in a directory, processes looked at.
-MAX_BYTES, MAX_FILES, MAX_PROCESSES = 64 * 1024, 256, 8192
+MAX_BYTES = 64 * 1024
+MAX_FILES = 256
+MAX_PROCESSES = 8192
 #: Characters of one manager's files that are searched for addresses.
 MAX_SEARCHED = 1024 * 1024
 #: Daemons, by the name that the kernel has of them (15 characters).
@@ -205,7 +207,8 @@ def _parts(root: Path, name: str) -> list[str]:
 
 def _word(texts: Sequence[str], section: str, key: str) -> str:
     """Return a setting's value in lower case: the last one counts."""
-    found, within = "", ""
+    found = ""
+    within = ""
     for text in texts:
         for line in text.splitlines():
             line = line.strip()

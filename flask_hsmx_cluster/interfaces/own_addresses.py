@@ -45,7 +45,8 @@ MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
 #: How many new addresses are probed, and the timeout of each probe, s. The operator is waiting.
-MAX_PROBED, PROBE_TIMEOUT_S = 8, 0.6
+MAX_PROBED = 8
+PROBE_TIMEOUT_S = 0.6
 #: Polling period while waiting for the firmware, s.
 LOOK_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
@@ -183,7 +184,8 @@ class OwnAddresses:
         if not self._differs(wanted):
             yield
             return
-        former, before = self._statement, self._setter.present()
+        former = self._statement
+        before = self._setter.present()
         statement = self._next(wanted, before)
         added = self._begin(statement, before)
         try:
@@ -283,8 +285,10 @@ class OwnAddresses:
             self._report_failure(error.message)
 
     def _reconcile(self) -> str:
-        statement, present = self._statement, self._setter.present()
-        missing, replaced = _missing(statement, present), _replaced(statement, present)
+        statement = self._statement
+        present = self._setter.present()
+        missing = _missing(statement, present)
+        replaced = _replaced(statement, present)
         for port, address in missing:
             self._setter.add(port, address)
         for port, address in replaced:

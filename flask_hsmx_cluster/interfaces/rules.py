@@ -90,7 +90,8 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
                 f"interfaces.{entry.port}.",
             )
         for node in entry.addresses:
-            where, name = _field(entry.port, node), names.get(node, _UNKNOWN)
+            where = _field(entry.port, node)
+            name = names.get(node, _UNKNOWN)
             if node not in names:
                 yield Finding("interface_node", Sentence("An address belongs to an unknown gateway."), NO_MEMBER, where)
             elif not PORT_NAME.fullmatch(entry.port):

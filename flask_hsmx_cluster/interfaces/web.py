@@ -60,9 +60,11 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
         return [("warn", f"{_(error.message)} {_(error.remedy)}")]
     names = [row.form.port.data for row in form.interfaces]
     fetched = edit.fetched(held["settings"], form.peer_id, names, theirs)
-    filled, notes = [], []
+    filled = []
+    notes = []
     for row in form.interfaces:
-        port, field = row.form.port.data, row.form.other
+        port = row.form.port.data
+        field = row.form.other
         found = "\n".join(fetched.found.get(port, ()))
         if found and not field.data:
             field.data = found
@@ -92,7 +94,8 @@ def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
 
     :param look: read the current addresses of both gateways.
     """
-    settings, node_id = held["settings"], held["node_id"]
+    settings = held["settings"]
+    node_id = held["node_id"]
     shown: Json = {
         "leased": edit.leased_ports(ports),
         "crowded": edit.crowded_ports(ports),

@@ -45,7 +45,8 @@ ROUTE_METRIC = 50
 ROUTE_PROTOCOL = 72
 #: Metric and protocol of a shared address's connected route. It backs up the kernel's route, which disappears with the
 #: port's own address or when routes are flushed.
-FALLBACK_METRIC, FALLBACK_PROTOCOL = 4096, 74
+FALLBACK_METRIC = 4096
+FALLBACK_PROTOCOL = 74
 #: Aliases are split into this many groups, and each renewal covers one. That halves the cost of a thousand aliases, and
 #: a missed renewal still leaves a quarter of the lease.
 ALIAS_TURNS = 2
@@ -55,7 +56,9 @@ _ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 _NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
 #: Offset of IFA_LOCAL's value, after the message, address and attribute headers. IFA_ADDRESS follows.
 _LOCAL_AT = 16 + 8 + 4
-_MAIN_TABLE, _UNICAST, _SCOPE_LINK = 254, 1, 253
+_MAIN_TABLE = 254
+_UNICAST = 1
+_SCOPE_LINK = 253
 
 
 @dataclass(frozen=True)
@@ -171,7 +174,8 @@ class AddressLease:
         #: The route error of the last attempt, or "".
         self.route_problem = ""
         self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
-        adding, deleting = _Messages(lease_s, RTM_NEWADDR), _Messages(lease_s, RTM_DELADDR)
+        adding = _Messages(lease_s, RTM_NEWADDR)
+        deleting = _Messages(lease_s, RTM_DELADDR)
         self._adding = {address.key: adding.of(address) for address in self.addresses}
         self._switches = [switch_message(index, up=True) for index in self._switched]
         aliases = [address.key for address in self.addresses if address.alias]
@@ -272,7 +276,8 @@ class _Messages:
     """Builds address messages from one template per device, because pyroute2 takes 0.3 ms for each message."""
 
     def __init__(self, lease_s: int, kind: int) -> None:
-        self._lease_s, self._kind = lease_s, kind
+        self._lease_s = lease_s
+        self._kind = kind
         self._known: dict[tuple[int, int, int, bool], bytearray] = {}
 
     def of(self, address: SharedAddress, peer: str = "") -> bytearray:
@@ -281,7 +286,8 @@ class _Messages:
         key = (interface.version, interface.network.prefixlen, address.index, address.preferred)
         if key not in self._known:
             self._known[key] = _message(address, self._lease_s, self._kind)
-        message, packed = bytearray(self._known[key]), interface.ip.packed
+        message = bytearray(self._known[key])
+        packed = interface.ip.packed
         other = ip_address(peer).packed if peer else packed
         for at, end in ((_LOCAL_AT, packed), (_LOCAL_AT + len(packed) + 4, other)):
             message[at : at + len(end)] = end

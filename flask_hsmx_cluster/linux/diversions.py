@@ -16,9 +16,15 @@ Address = IPv4Address | IPv6Address
 # From linux/rtnetlink.h and linux/fib_rules.h. Rules and routes have the same header.
 _HEADER = struct.Struct("=BBBxB3xI")
 _RTM_GETRULE = 34
-_DESTINATION, _SOURCE, _FRA_IIFNAME, _RTA_OIF, _FRA_FWMARK = 1, 2, 3, 4, 10
+_DESTINATION = 1
+_SOURCE = 2
+_FRA_IIFNAME = 3
+_RTA_OIF = 4
+_FRA_FWMARK = 10
 _FIB_RULE_INVERT = 0x2
-_TABLE_DEFAULT, _TABLE_MAIN, _TABLE_LOCAL = 253, 254, 255
+_TABLE_DEFAULT = 253
+_TABLE_MAIN = 254
+_TABLE_LOCAL = 255
 
 
 def may_divert(requests: RequestSocket, source: Address, neighbour: Address, prefixlen: int, device: int) -> bool:

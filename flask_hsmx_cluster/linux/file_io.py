@@ -8,8 +8,11 @@ import secrets
 from pathlib import Path
 
 #: From ``linux/memfd.h`` and ``linux/fcntl.h``. A Python without ``os.memfd_create`` lacks these too.
-_CLOSE_ON_EXEC, _ALLOW_SEALING = 1, 2
-_ADD_SEALS, _SEAL_SHRINK, _SEAL_GROW = 1033, 2, 4
+_CLOSE_ON_EXEC = 1
+_ALLOW_SEALING = 2
+_ADD_SEALS = 1033
+_SEAL_SHRINK = 2
+_SEAL_GROW = 4
 
 #: A tmpfs that every Linux has (shm_overview(7)). Writes never wait for a disk.
 SHARED_MEMORY = Path("/dev/shm")

@@ -26,7 +26,8 @@ from ..sentence import Sentence
 #: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
 ENDS_AFTER_S = 30.0
 #: Offsets of the sender's and the target's IPv4 address in an ARP frame.
-_SENDER_AT, _TARGET_AT = 28, 38
+_SENDER_AT = 28
+_TARGET_AT = 38
 
 
 @dataclass(frozen=True)
@@ -140,7 +141,9 @@ def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
     """Return templates of both announcements and the probe, with 0.0.0.0 as the placeholder."""
     from scapy.layers.l2 import ARP, Ether
 
-    nobody, everybody, address = "00:00:00:00:00:00", "ff:ff:ff:ff:ff:ff", "0.0.0.0"
+    nobody = "00:00:00:00:00:00"
+    everybody = "ff:ff:ff:ff:ff:ff"
+    address = "0.0.0.0"
     ether = Ether(src=mac, dst=everybody)
     return (
         bytes(ether / ARP(op="who-has", hwsrc=mac, psrc=address, hwdst=nobody, pdst=address)),

@@ -17,13 +17,23 @@ from .netlink import NLM_F_CREATE, NLM_F_EXCL, RequestSocket, attribute, pack_re
 from .packet_socket import FrameSender
 
 # From linux/rtnetlink.h, linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h.
-_RTM_NEWQDISC, _RTM_NEWTFILTER, _RTM_DELTFILTER = 36, 44, 45
-_TCA_KIND, _TCA_OPTIONS = 1, 2
-_TCA_U32_SEL, _TCA_U32_ACT, _TC_U32_TERMINAL = 5, 7, 1
-_TCA_MIRRED_PARMS, _TCA_INGRESS_REDIR, _TC_ACT_STOLEN = 2, 3, 4
-_CLSACT_HANDLE, _CLSACT_PARENT, _EGRESS = 0xFFFF0000, 0xFFFFFFF1, 0xFFFFFFF3
+_RTM_NEWQDISC = 36
+_RTM_NEWTFILTER = 44
+_RTM_DELTFILTER = 45
+_TCA_KIND = 1
+_TCA_OPTIONS = 2
+_TCA_U32_SEL = 5
+_TCA_U32_ACT = 7
+_TC_U32_TERMINAL = 1
+_TCA_MIRRED_PARMS = 2
+_TCA_INGRESS_REDIR = 3
+_TC_ACT_STOLEN = 4
+_CLSACT_HANDLE = 0xFFFF0000
+_CLSACT_PARENT = 0xFFFFFFF1
+_EGRESS = 0xFFFFFFF3
 _TC_MESSAGE = struct.Struct("=4xiIII")
-_LOOPBACK_INDEX, _ETH_P_ALL = 1, 3
+_LOOPBACK_INDEX = 1
+_ETH_P_ALL = 3
 #: Identifies our filter (``tc filter show dev lo egress``).
 _PRIORITY = 72
 _FILTER = _TC_MESSAGE.pack(_LOOPBACK_INDEX, 0, _EGRESS, _PRIORITY << 16 | socket.htons(_ETH_P_ALL))

@@ -25,7 +25,8 @@ _SOL_PACKET = 263
 _PACKET_ADD_MEMBERSHIP = 1
 _PACKET_IGNORE_OUTGOING = 23
 _PACKET_MR_MULTICAST = 0
-_SKF_AD_VLAN_TAG, _SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF02C, 0xFFFFF030
+_SKF_AD_VLAN_TAG = 0xFFFFF02C
+_SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF030
 #: Frames read from a port per loop iteration. A flood must not starve the lease renewal.
 FRAMES_PER_TURN = 64
 
@@ -111,7 +112,9 @@ class PortSocket:
     """
 
     def __init__(self, port: str, index: int, mac: bytes) -> None:
-        self.port, self.index, self.mac = port, index, mac
+        self.port = port
+        self.index = index
+        self.mac = mac
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
             try:
@@ -167,12 +170,14 @@ class PortSocket:
 
 def parse(data: bytes) -> Frame | None:
     """Parse a frame; None if it is malformed or irrelevant."""
-    source, ethertype = data[6:12], data[12:14]
+    source = data[6:12]
+    ethertype = data[12:14]
     if ethertype == _ETH_HEARTBEAT and len(data) >= 16:
         length = int.from_bytes(data[14:16], "big")
         return HeartbeatFrame(source, data[16 : 16 + length]) if 0 < length <= len(data) - 16 else None
     if ethertype == _ETH_ARP and len(data) >= 42 and data[14:20] == b"\x00\x01\x08\x00\x06\x04":
-        sender_mac, sender_ip = data[22:28], data[28:32]
+        sender_mac = data[22:28]
+        sender_ip = data[28:32]
         if sender_ip == b"\0\0\0\0" or sender_mac != source:
             return OtherFrame(source)
         return AddressClaim(source, socket.inet_ntoa(sender_ip))

@@ -15,8 +15,12 @@ from typing import NamedTuple
 from .bpf import attach_filter
 from .inbox import Inbox
 
-_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
-_SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
+_ETH_ALL = 0x0003
+_ETH_IPV4 = 0x0800
+_ETH_ARP = 0x0806
+_ETH_IPV6 = 0x86DD
+_SOL_PACKET = 263
+_PACKET_IGNORE_OUTGOING = 23
 _PORTAL_PORT = 80
 #: Above Linux's ephemeral port range.
 _SOURCE_PORT = 61999

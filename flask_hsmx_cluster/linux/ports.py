@@ -17,12 +17,17 @@ from ..sentence import Sentence, printable_only
 from ..values import Interface
 from .netlink import NLM_F_DUMP, NLM_F_REQUEST, RequestSocket, carrier_of, messages
 
-_IFF_LOOPBACK, _IFF_NOARP = 0x8, 0x80
-_SIOCGIFFLAGS, _SIOCSIFFLAGS, _SIOCGIFHWADDR = 0x8913, 0x8914, 0x8927
+_IFF_LOOPBACK = 0x8
+_IFF_NOARP = 0x80
+_SIOCGIFFLAGS = 0x8913
+_SIOCSIFFLAGS = 0x8914
+_SIOCGIFHWADDR = 0x8927
 _ARPHRD_ETHER = 1
 #: ``struct ifreq``: a name, and the flags or the hardware type.
 _IFREQ = struct.Struct("=16sH22x")
-_RTM_NEWNEIGH, _RTM_GETNEIGH, _NTF_PROXY = 28, 30, 0x08
+_RTM_NEWNEIGH = 28
+_RTM_GETNEIGH = 30
+_NTF_PROXY = 0x08
 #: A netlink header and a ``struct ndmsg`` that ask for the proxy entries of all address families.
 _LIST_PROXIES = struct.pack("=IHHII10xBx", 28, _RTM_GETNEIGH, NLM_F_REQUEST | NLM_F_DUMP, 1, 0, _NTF_PROXY)
 

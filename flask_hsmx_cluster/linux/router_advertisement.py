@@ -19,19 +19,23 @@ from ..sentence import Sentence
 #: Three times the longest advertisement interval (RFC 4861).
 ROUTER_LIFETIME_S = 1800
 #: Preferred and valid lifetime of a prefix (RFC 9096).
-PREFERRED_S, VALID_S = 2700, 5400
+PREFERRED_S = 2700
+VALID_S = 5400
 HOP_LIMIT = 64
 #: Messages read per loop iteration.
 MESSAGES_PER_TURN = 16
 
-_ALL_NODES, _ALL_ROUTERS = "ff02::1", "ff02::2"
-_SOLICITATION, _ADVERTISEMENT = 133, 134
+_ALL_NODES = "ff02::1"
+_ALL_ROUTERS = "ff02::2"
+_SOLICITATION = 133
+_ADVERTISEMENT = 134
 _HEAD = struct.Struct("!BBHBBHII")
 _SOURCE = struct.Struct("!BB6s")
 _PREFIX = struct.Struct("!BBBBIII16s")
 _DNS = struct.Struct("!BBHI")
 _PKTINFO = struct.Struct("=16sI")
-_ICMP6_FILTER, _IPV6_MULTICAST_ALL = 1, 29
+_ICMP6_FILTER = 1
+_IPV6_MULTICAST_ALL = 29
 #: An ICMPv6 filter: each set bit blocks one message type.
 _ONLY_ROUTERS = struct.pack(
     "=8I",

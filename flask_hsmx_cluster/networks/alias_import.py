@@ -15,10 +15,12 @@ from ..translate import ngettext
 from ..values import Json
 from . import edit
 from .alias_table import ROW_LINES, SEPARATORS, Header, cells, find_header, is_prefix, may_end_a_range
+from .api import MAX_LIST
 from .config import MAX_ALIASES
 
-#: Longest list and longest line, characters; most lines.
-MAX_LIST, MAX_LINE, MAX_LINES = 256 * 1024, 2000, 10_000
+#: Longest line, characters.
+MAX_LINE = 2000
+MAX_LINES = 10_000
 #: Longest file, bytes: no character takes more than four.
 MAX_FILE = 4 * MAX_LIST
 #: Mistakes reported for one list.
@@ -102,9 +104,12 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     :param ports: the names of this gateway's ports.
     :raises ChecksFailed: names the lines that are wrong.
     """
-    lines, port = _lines(text), parsing.port(port, ports)
+    lines = _lines(text)
+    port = parsing.port(port, ports)
     headers = _headers(lines)
-    found, header, titles_end = AliasList(), None, min(headers, default=None)
+    found = AliasList()
+    header = None
+    titles_end = min(headers, default=None)
     if titles_end is None:
         titles_end = _first_row(lines)
     wrong: list[Finding] = []
@@ -194,7 +199,8 @@ def _title(line: str, header: Header | None, port: str, ports: Collection[str]) 
 
     :raises ValueError: it names an interface or a prefix length that the rows would not get.
     """
-    title, kinds = parsing.tidy(line).strip(',;" '), header.kinds if header else []
+    title = parsing.tidy(line).strip(',;" ')
+    kinds = header.kinds if header else []
     names = {parsing.port(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
     other_port = "port" not in kinds and any(name in ports for name in names - {port})
     if other_port or ("prefix" not in kinds and re.search(r"(?<![\w:])/ ?[0-9]{1,3}\b", title)):
@@ -256,7 +262,8 @@ def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedA
     name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
     name = parsing.port(name.rstrip(",;"), ports)
     if not written.port and name in ports and (port in ("", name) or not after):
-        written, rest = replace(written, port=name), after
+        written = replace(written, port=name)
+        rest = after
     if doubt := _ambiguity(written, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
         raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
     return written, rest.removeprefix("# ")

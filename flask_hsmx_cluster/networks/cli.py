@@ -165,7 +165,8 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_j
     ROUTER must be in one of the shared networks.
     """
     words = [destination, via, *more]
-    target, router = " ".join(words[:-1]).removesuffix(" via"), words[-1]
+    target = " ".join(words[:-1]).removesuffix(" via")
+    router = words[-1]
     row = _typed("routes.destination", lambda: edit.route(target, router, port, _ports()))
     save_change(lambda settings: edit.added(settings, "routes", [row]), as_json)
 
@@ -246,12 +247,14 @@ def fetch_interfaces(as_json: bool) -> None:
 
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
-    held, (peer_ports, error) = in_force(), interfaces_edit.ask_peer_ports(call)
+    held = in_force()
+    (peer_ports, error) = interfaces_edit.ask_peer_ports(call)
     if error is not None:
         raise error
     report = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
     peer_id = next(node["node_id"] for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"])
-    wanted, filled = held["settings"], {}
+    wanted = held["settings"]
+    filled = {}
     for row in report["interfaces"]:
         if not row["other"] and (found := report["fetched"].get(row["port"])):
             filled[row["port"]] = found

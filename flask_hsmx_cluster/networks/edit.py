@@ -135,7 +135,9 @@ def aliases(written: parsing.ParsedAddress, port: str, note: str = "", ports: Co
 
     :raises ValueError: with a message for the user.
     """
-    hosts, port, note = fields.hosts(written), _port(written, port, ports), _words(note)
+    hosts = fields.hosts(written)
+    port = _port(written, port, ports)
+    note = _words(note)
     return [{"address": str(host), "port": port, "note": note} for host in hosts]
 
 
@@ -205,7 +207,8 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
     if not text:
         raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
     gone: set[tuple[str, str]] = set()
-    count, most = 0, sum(_LIMITS.values())
+    count = 0
+    most = sum(_LIMITS.values())
     while text:
         try:
             found, text = _take_entries(text, by_host)

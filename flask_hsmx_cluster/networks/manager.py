@@ -57,6 +57,8 @@ class NetworksManager(Manager):
     :param soon: runs a job now.
     """
 
+    URGENT_JOBS = (JOB,)
+
     def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
         self._cluster = cluster
         self._rpc = rpc
@@ -135,8 +137,8 @@ class NetworksManager(Manager):
         return f"{len(self._sysctls)} interfaces, {len(alarms)} faults"
 
     def _applied_settings(self) -> Settings | None:
-        heads = self._cluster.heads()
-        return heads.applied.settings if heads and not self._cluster.replaced else None
+        revision_state = self._cluster.revision_state()
+        return revision_state.applied.settings if revision_state and not self._cluster.replaced else None
 
     def _configure(self, settings: Settings | None) -> None:
         ports = shared_ports(settings) if settings else []

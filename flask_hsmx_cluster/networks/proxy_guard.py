@@ -26,7 +26,8 @@ PERMIT_TIMEOUT_S = 10
 _FAMILIES = ("arp", "ip6")
 _PERMITS = "set permitted { type ifname; flags timeout; }"
 #: The target of a neighbour advertisement. A proxy's advertisement lacks the override flag, yet names a MAC.
-_TARGET, _PROXIED = "@th,64,128", "@th,32,8 & 0x20 == 0 ip6 length > 24"
+_TARGET = "@th,64,128"
+_PROXIED = "@th,32,8 & 0x20 == 0 ip6 length > 24"
 
 
 class ProxyGuard:

@@ -326,7 +326,8 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
     seen = set()
     links = {end.address.network for link in settings.links for end in link.ends.values()}
     for at, route in enumerate(settings.routes):
-        where, target = f"routes.{at}", route.destination
+        where = f"routes.{at}"
+        target = route.destination
         if route.port is not None and not PORT_NAME.fullmatch(route.port):
             yield Finding(
                 "port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), f"{where}.port"

@@ -61,7 +61,8 @@ class NetworkForm(_NetworkForm):
     name = StringField(filters=[clean])
     advertise = ChoiceField(choices=[(word, advertising.kind(word)) for word in ADVERTISE])
     dns = StringField(filters=[clean])
-    kind, key = "network", "networks"
+    kind = "network"
+    key = "networks"
 
     def rows(self) -> list[Json]:
         return [
@@ -76,7 +77,8 @@ class AliasForm(_NetworkForm):
 
     address = StringField(filters=[clean])
     note = StringField(filters=[clean])
-    kind, key = "alias", "aliases"
+    kind = "alias"
+    key = "aliases"
 
     def rows(self) -> list[Json]:
         read = parsing.single if self.entry else parsing.parse_address
@@ -87,12 +89,15 @@ class AliasListForm(_NetworkForm):
     """Add many IP aliases."""
 
     lines = TextAreaField()
-    kind, key, first = "list", "aliases", "lines"
+    kind = "list"
+    key = "aliases"
+    first = "lines"
     #: The list, once it is parsed.
     found: alias_import.AliasList | None = None
 
     def changed(self, settings: Json) -> Json:
-        self.found, self._before = alias_import.read(self.lines.data or "", self.port.data or "", self.ports), settings
+        self.found = alias_import.read(self.lines.data or "", self.port.data or "", self.ports)
+        self._before = settings
         self.attach(Finding("left_out", text, "", blocking=False) for text in self.found.left_out)
         return edit.added(settings, self.key, self.found.rows)
 
@@ -105,14 +110,17 @@ class RouteForm(_NetworkForm):
 
     destination = StringField(filters=[clean])
     via = StringField(filters=[clean])
-    kind, key, first = "route", "routes", "destination"
+    kind = "route"
+    key = "routes"
+    first = "destination"
 
     def rows(self) -> list[Json]:
         return [edit.route(self.destination.data, self.via.data, self.port.data or "", self.ports)]
 
 
 class NetworksPage(EntryPage):
-    endpoint, edit_template = "networks", "network_edit"
+    endpoint = "networks"
+    edit_template = "network_edit"
     forms: Mapping[str, type[_NetworkForm]] = {
         form.kind: form for form in (NetworkForm, AliasForm, AliasListForm, RouteForm)
     }
@@ -136,7 +144,8 @@ class NetworksPage(EntryPage):
         return self.save_removal(lambda: edit.removed(self.settings, names))
 
     def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
-        text, own_ports = request.args.get("filter", "")[:64], ports()
+        text = request.args.get("filter", "")[:64]
+        own_ports = ports()
         found = edit.entries(self.settings, text)
         last = max(0, (len(found) - 1) // PAGE)
         number = min(max(request.args.get("page", 0, type=int), 0), last)

@@ -64,7 +64,8 @@ class PartlyDelivered(ClusterError):
 
     def __init__(self, message: str, flaw: str = "", later: Sequence[str] = ()) -> None:
         super().__init__(message)
-        self.flaw, self.later = flaw, later
+        self.flaw = flaw
+        self.later = later
 
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:

@@ -163,7 +163,8 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
 
 def written(target: Target, message: Message) -> EmailMessage:
     """Return the mail. Its headers are set by :mod:`email`, which refuses line breaks in them."""
-    mail, layout = EmailMessage(), LocalisedLayout(message)
+    mail = EmailMessage()
+    layout = LocalisedLayout(message)
     mail["From"] = target.sender
     mail["To"] = ", ".join(target.recipients)
     mail["Subject"] = layout.subject()

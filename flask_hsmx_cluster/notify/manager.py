@@ -16,12 +16,14 @@ from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm, AlarmRegistry
+from ..core.health.status import provides
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence, joined, restored, with_keys
 from ..values import Json
-from . import policy
+from . import api, policy
 from .config import Target
 from .message import Message, Notice, clean
 from .policy import Limits, TargetState
@@ -172,7 +174,10 @@ class NotifyManager(Manager):
         status: Callable[[], Json],
         send: Callable[[Target, Message], SenderProcess] = SenderProcess,
     ) -> None:
-        self._cluster, self._rpc, self._status, self._send = cluster, rpc, status, send
+        self._cluster = cluster
+        self._rpc = rpc
+        self._status = status
+        self._send = send
         self._lock = threading.RLock()
         self._memory = StateFile.load(cluster.config.state_dir)
         self._sending: dict[str, SenderProcess] = {}
@@ -192,8 +197,12 @@ class NotifyManager(Manager):
 
     def targets(self) -> dict[str, Target]:
         """Return the targets in force that are switched on, by name."""
-        heads = self._cluster.heads()
-        return {target.name: target for target in heads.applied.settings.notify if target.enabled} if heads else {}
+        revision_state = self._cluster.revision_state()
+        return (
+            {target.name: target for target in revision_state.applied.settings.notify if target.enabled}
+            if revision_state
+            else {}
+        )
 
     # -- the job ----------------------------------------------------------------------------------------------
 
@@ -236,11 +245,13 @@ class NotifyManager(Manager):
         for name, target in targets.items():
             state = states.setdefault(name, TargetState())
             if self._matched.get(name, target) != target:  # it may have been corrected: the next message shows
-                state.flaw, state.next_at = "", 0.0
+                state.flaw = ""
+                state.next_at = 0.0
         self._matched = targets
 
     def _own_alarms(self, status: Json) -> dict[str, Notice]:
-        now, rows = boot_time_s(), list(status["alarms"])
+        now = boot_time_s()
+        rows = list(status["alarms"])
         unready = not_ready(status)
         self._not_ready.update([unready] if unready else [], now)
         if unready and self._not_ready.age_s(unready.key, now) >= NOT_READY_S:
@@ -249,7 +260,8 @@ class NotifyManager(Manager):
         return collect_alarms(rows, self._cluster.node_id, other, self._cluster.config.node_name)
 
     def _take_up_events(self) -> None:
-        memory, recorded = self._memory, self._cluster.store.recorded
+        memory = self._memory
+        recorded = self._cluster.store.recorded
         if recorded == self._recorded:
             return
         self._recorded, rows = recorded, self._cluster.store.events(MAX_EVENTS)
@@ -261,18 +273,22 @@ class NotifyManager(Manager):
 
     def _skip_events(self) -> None:
         if self._memory.seen is not None:  # a target that is added later gets no old events
-            self._memory.seen, self._events, self._recorded = None, [], -1
+            self._memory.seen = None
+            self._events = []
+            self._recorded = -1
             self._memory.save()
 
     # -- sending ------------------------------------------------------------------------------------------------
 
     def _speak(self, targets: dict[str, Target], own: dict[str, Notice], status: Json, now: float) -> None:
         reported, unseen = self._others_alarms(status, now)
-        heard, wall = {**reported, **own}, wall_time()
+        heard = {**reported, **own}
+        wall = wall_time()
         grace = now - self._started_at < policy.GRACE_S
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
-            state, limits = self._states()[name], limits_of(target)
+            state = self._states()[name]
+            limits = limits_of(target)
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             state.tell(self._events, now, limits)
             others = {ident: alarm for ident, alarm in heard.items() if alarm.key != f"notify_{name}"}
@@ -312,14 +328,15 @@ class NotifyManager(Manager):
             self._states()[name].failed(_not_started(error), boot_time_s())
 
     def _message(self, news: tuple[Notice, ...], wall: str, dropped: int = 0) -> Message:
-        config, settings = self._cluster.config, self._cluster.require_heads().applied.settings
+        config = self._cluster.config
+        settings = self._cluster.require_revision_state().applied.settings
         return Message(config.node_name, settings.cluster_id, wall, news, dropped, config.language, self._link())
 
     def _link(self) -> str:
         """Return the URL of the status page. While this gateway is not active, the virtual IP may be dead."""
         cluster = self._cluster
         config = cluster.config
-        settings = cluster.require_heads().applied.settings
+        settings = cluster.require_revision_state().applied.settings
         addresses = [virtual_ip.address.ip for virtual_ip in settings.virtual_ips]
         link = settings.link("service")
         if cluster.role() != "active" and link is not None and cluster.node_id in link.ends:
@@ -355,11 +372,13 @@ class NotifyManager(Manager):
 
     def _hand_over(self, own: dict[str, Notice]) -> bool:
         """Forward notices to the active gateway and adopt its history; return False on failure."""
-        now, alarms = boot_time_s(), list(own.values())
+        now = boot_time_s()
+        alarms = list(own.values())
         with self._lock:
             # Notices that are being sent from here would arrive twice.
             waiting = {name: state.hand_over() for name, state in self._states().items() if name not in self._sending}
-            events, (handed_at, handed) = list(self._events), self._handed
+            events = list(self._events)
+            (handed_at, handed) = self._handed
         if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_INTERVAL_S:
             self._in_step_at = now
             return True
@@ -382,17 +401,21 @@ class NotifyManager(Manager):
         except (ClusterError, KeyError, TypeError, ValueError, AttributeError) as error:
             log.debug("Notices could not be forwarded to the active gateway: %s", error)
             return False
-        self._handed, self._in_step_at, self._peer_report = (now, alarms), now, None
+        self._handed = (now, alarms)
+        self._in_step_at = now
+        self._peer_report = None
         return True
 
     def _on_news(self, sender: str, report: Json) -> Json:
         """Accept the passive gateway's notices, and return the history."""
-        now, targets = boot_time_s(), self.targets()
+        now = boot_time_s()
+        targets = self.targets()
         if self._cluster.role() != "active":
             raise RequestRefused(Sentence("This gateway is not active."), Sentence("Send the notifications directly."))
         try:
-            report, other = restored(report, report.get("sentences")), self._cluster.node_id
-            peer = self._cluster.require_heads().applied.settings.peer_of(other)
+            report = restored(report, report.get("sentences"))
+            other = self._cluster.node_id
+            peer = self._cluster.require_revision_state().applied.settings.peer_of(other)
             alarms = collect_alarms(report["alarms"], sender, other, peer.name if peer else "")
             events = [Notice.from_dict(notice) for notice in list(report["events"])[:MAX_EVENTS]]
             waiting = {
@@ -415,19 +438,26 @@ class NotifyManager(Manager):
 
     # -- verbs and status ---------------------------------------------------------------------------------------
 
+    @handles(api.SendTestMessage)
+    def send_test_message(self, request: api.SendTestMessage) -> Json:
+        return self.test(request.name)
+
     def test(self, name: str) -> Json:
         """Send a test message from this gateway, and return what the server said.
 
         :raises RequestRefused: there is no such target, or nothing can be sent at all.
         """
-        heads = self._cluster.require_heads()
-        target = next((candidate for candidate in heads.applied.settings.notify if candidate.name == name), None)
+        revision_state = self._cluster.require_revision_state()
+        target = next(
+            (candidate for candidate in revision_state.applied.settings.notify if candidate.name == name), None
+        )
         if target is None:
             raise RequestRefused(
                 Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
                 Sentence("Check the list of targets."),
             )
-        wall, gateway = wall_time(), self._cluster.config.node_name
+        wall = wall_time()
+        gateway = self._cluster.config.node_name
         text = Sentence("This is a test. Nothing is wrong.")
         notice = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
         began = boot_time_s()
@@ -450,6 +480,7 @@ class NotifyManager(Manager):
             "gateway": gateway,
         }
 
+    @provides(api.STATUS)
     def status(self) -> list[Json]:
         """Return how the enabled targets are, as seen from this gateway. If there are none, nobody is notified."""
         now = boot_time_s()
@@ -488,7 +519,7 @@ class NotifyManager(Manager):
                 if state.failures >= FAILURES_SHOWN or state.flaw
             ]
 
-    def stop(self) -> None:
+    def cancel(self) -> None:
         """Abort running senders. The next agent sends their messages again."""
         with self._lock:
             self._gather_results()  # so that delivered messages are not repeated
@@ -499,7 +530,8 @@ class NotifyManager(Manager):
 
 
 def _take_result(state: TargetState, sending: SenderProcess, arrived: bool, answer: str) -> None:
-    now, news = boot_time_s(), sending.message.news
+    now = boot_time_s()
+    news = sending.message.news
     if again := next((deferred for deferred in state.put_off if deferred.news == news), None):
         state.put_off.remove(again)
         state.flaw = sending.flaw or state.flaw

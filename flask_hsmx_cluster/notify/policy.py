@@ -130,7 +130,8 @@ class TargetState:
         self._bound(now)
 
     def _there(self, alarm: Notice, now: float, wall: str, limits: Limits) -> None:
-        last, ident = self.histories.get(alarm.ident), alarm.ident
+        last = self.histories.get(alarm.ident)
+        ident = alarm.ident
         if last is None:
             return self._notify("raised", alarm, now, wall) if self._fits(alarm) else None
         worse = last.open and alarm.severity == "critical" != last.notice.severity
@@ -166,7 +167,8 @@ class TargetState:
                 continue
             if last.again:
                 self._wait(replace(last.notice, kind="passed", at=wall, times=last.again, id=""), now)
-                last.again, last.at = 0, now
+                last.again = 0
+                last.at = now
             else:
                 del self.histories[ident]
 
@@ -222,8 +224,12 @@ class TargetState:
             for notice in self.waiting
             if notice != by_id.get(notice.id)
         ]
-        self.failures, self.error, self.dropped = 0, "", 0
-        self.delivered_at, self.next_at, self.waits_since = now, now + BETWEEN_S, now
+        self.failures = 0
+        self.error = ""
+        self.dropped = 0
+        self.delivered_at = now
+        self.next_at = now + BETWEEN_S
+        self.waits_since = now
 
     def failed(self, why: str, now: float) -> None:
         """Record a failed delivery, and back off."""
@@ -240,7 +246,8 @@ class TargetState:
         if attempts < len(PUT_OFF_S):
             self.put_off.append(PutOff(news, to, now + PUT_OFF_S[attempts], attempts))
         if attempts >= len(PUT_OFF_S) or len(self.put_off) > MAX_PUT_OFF:
-            self.flaw, self.put_off = why, self.put_off[-MAX_PUT_OFF:]
+            self.flaw = why
+            self.put_off = self.put_off[-MAX_PUT_OFF:]
 
     # -- the other gateway ------------------------------------------------------------------------------------
 
@@ -273,7 +280,10 @@ class TargetState:
         self.waiting = [
             notice for notice in self.waiting if notice.id not in handed and notice.kind not in ("raised", "reminder")
         ]
-        self.failures, self.error, self.flaw, self.next_at = 0, "", "", 0.0
+        self.failures = 0
+        self.error = ""
+        self.flaw = ""
+        self.next_at = 0.0
 
     # -- on disk ----------------------------------------------------------------------------------------------
 
@@ -308,7 +318,8 @@ class TargetState:
         state.dropped = int(data["dropped"])
         state.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
         for row in data.get("put_off", ()):
-            news, to = tuple(map(Notice.from_dict, row["news"])), tuple(map(str, row["recipients"]))
+            news = tuple(map(Notice.from_dict, row["news"]))
+            to = tuple(map(str, row["recipients"]))
             if news:
                 state.try_later(news, to, state.flaw, now, max(0, int(row["attempts"])))
         state.adopt(data["said"], now - passed_s)
@@ -316,7 +327,9 @@ class TargetState:
 
 
 def _history_from(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:
-    notice, age_s, again = Notice.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
+    notice = Notice.from_dict(row["news"])
+    age_s = float(row["age_s"])
+    again = int(row["again"])
     if not 0 <= age_s < 1e9 or not 0 <= again < 10**6:
         raise ValueError("invalid history")
     return notice.ident, AlarmHistory(notice, now - age_s, row["open"] is True, again)

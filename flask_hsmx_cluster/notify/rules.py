@@ -104,7 +104,8 @@ def check_passwords(settings: Settings) -> list[Finding]:
 
 
 def _check_name(at: int, settings: Settings) -> Iterator[Finding]:
-    target, where = settings.notify[at], f"{KEY}.{at}.name"
+    target = settings.notify[at]
+    where = f"{KEY}.{at}.name"
     if not NAME.fullmatch(target.name):
         yield Finding(
             "name",

@@ -17,7 +17,8 @@ from .config import Target
 from .message import Message
 
 #: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
-SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
+SEND_TIMEOUT_S = 130.0
+TEST_SEND_TIMEOUT_S = 30.0
 #: The sender's own timeout is this much shorter, s.
 EARLIER_S = 10.0
 #: Limit on the sender's output, bytes.
@@ -82,7 +83,8 @@ class SenderProcess:
         try:
             found = parse_message(output)
             result = found["ok"] is True, str(found["answer"])[:1000]
-            self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
+            self.flaw = str(found.get("flaw", ""))[:1000]
+            self.later = tuple(map(str, found.get("later", ())))
             self.sent = tuple(map(str, found.get("sent", ())))
         except (ValueError, KeyError, TypeError):
             return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")

@@ -47,7 +47,8 @@ class StateFile:
             with path.open("rb") as file:
                 data = json.loads(file.read(MAX_SIZE))
             data = restored(data, data.get("sentences"))
-            now, passed_s = boot_time_s(), max(0.0, -Moment(**data["at"]).left_s())
+            now = boot_time_s()
+            passed_s = max(0.0, -Moment(**data["at"]).left_s())
             states = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
             return cls(path, states, None if data["seen"] is None else int(data["seen"]))
         except FileNotFoundError:

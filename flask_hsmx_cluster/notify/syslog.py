@@ -56,7 +56,9 @@ def send(target: Target, message: Message) -> str:
 
 def written(notice: Notice, gateway: str) -> bytes:
     """Format a notice as in RFC 5424."""
-    at, host, key = _header_field(notice.at, 32), _header_field(gateway, 255), _header_field(notice.key, 32)
+    at = _header_field(notice.at, 32)
+    host = _header_field(gateway, 255)
+    key = _header_field(notice.key, 32)
     head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
     return _short(f"{head}\ufeff{message.line(notice)}")
 

@@ -86,7 +86,9 @@ class SyslogForm(TargetForm):
 
 
 class TargetsPage(EntryPage):
-    endpoint, edit_template, entries = "notifications", "notification_edit", TARGETS
+    endpoint = "notifications"
+    edit_template = "notification_edit"
+    entries = TARGETS
     forms = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
 
     def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:

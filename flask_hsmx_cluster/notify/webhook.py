@@ -31,8 +31,10 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it was not accepted.
     """
-    url, secrets = webhook(target), secrets_in(target.as_dict())
-    host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
+    url = webhook(target)
+    secrets = secrets_in(target.as_dict())
+    host = url.hostname or ""
+    port = url.port or (443 if url.scheme == "https" else 80)
     request = _build(webhook_format(url), target, message)
     query = "&".join(filter(None, (url.query, request.query)))
     path = (url.path or "/") + (f"?{query}" if query else "")

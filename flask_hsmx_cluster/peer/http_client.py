@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
-from ..control import MAX_MESSAGE
+from ..core.rpc.client import MAX_MESSAGE
 from ..errors import PeerUnavailable, RequestRefused, cause_of
 from ..http_tls import read_body
 from ..sentence import Sentence, joined
@@ -191,7 +191,8 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
 
     :raises RequestRefused: the text has another form. Host names are refused: a gateway must not depend on DNS.
     """
-    host, port_text = text.strip(), ""
+    host = text.strip()
+    port_text = ""
     if host.startswith("["):
         host, _, port_text = host[1:].partition("]")
         port_text = port_text.removeprefix(":")

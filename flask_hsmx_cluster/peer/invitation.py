@@ -30,24 +30,25 @@ from ipaddress import ip_interface
 from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.store.store import PairingState, PeerFacts
-from ..control import read_json
+from ..agent.store.store import PairingState, PeerInfo
+from ..core.rpc.client import read_json
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..interfaces import config as interfaces_config
 from ..linux.clock import boot_time_s, wall_time
 from ..preflight import checks
 from ..preflight import ports as preflight_ports
-from ..preflight.checks import EchoWindow, Facts, Report, routes_between
+from ..preflight.checks import EchoWindow, Facts, Report
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
 from ..replication.preflight import DatabaseFacts, GatewayData
 from ..sentence import Sentence, with_keys
 from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
-from ..settings.revisions import Heads
+from ..settings.revisions import RevisionState
 from ..values import Json, write
 from . import inventory, pairing
-from .rpc import NOT_UNDERSTOOD, PeerRPC
+from .own_facts import describe_self
+from .rpc import NOT_UNDERSTOOD, PeerRPC, routes_between
 
 log = logging.getLogger(__name__)
 
@@ -80,7 +81,8 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
         if end is None:
             continue
         try:
-            port, address = end["port"], ip_interface(end["address"])
+            port = end["port"]
+            address = ip_interface(end["address"])
             if not isinstance(port, str) or len(port) > 64 or not isinstance(end["address"], str):
                 raise ValueError("port")
         except (KeyError, TypeError, ValueError):
@@ -157,8 +159,8 @@ class Creator:
 
         :raises RequestRefused: not in a cluster, or it has two gateways.
         """
-        heads = self._cluster.require_heads()
-        if self._cluster.has_peer(heads):
+        revision_state = self._cluster.require_revision_state()
+        if self._cluster.has_peer(revision_state):
             raise RequestRefused(
                 Sentence("The cluster already has two gateways."),
                 Sentence(
@@ -201,7 +203,7 @@ class Creator:
 
     def _current_offerer(self) -> pairing.Offerer | None:
         state = self._cluster.store.pairing()
-        if state is None or self._cluster.heads() is None:
+        if state is None or self._cluster.revision_state() is None:
             self._offerer = None
         elif self._offerer is None:
             self._offerer = pairing.Offerer(
@@ -260,24 +262,25 @@ class Creator:
         facts = Facts.from_dict(arguments["facts"])
         if facts.node_id != joiner:
             raise ValueError("node id")
-        heads = self._cluster.require_heads()
-        own = self._cluster.facts(self._cluster.heartbeat.ports())
-        if self._has_other(heads, joiner):
+        revision_state = self._cluster.require_revision_state()
+        own = describe_self(self._cluster, self._cluster.heartbeat.ports())
+        if self._has_other(revision_state, joiner):
             raise ChecksFailed(list(checks.check_membership(False, own)))
-        if facts.protocol < heads.applied.settings.protocol:  # it could not read the settings in the reply
+        if facts.protocol < revision_state.applied.settings.protocol:  # it could not read the settings in the reply
             raise ChecksFailed(list(checks.check_versions(own, facts)))
         self._guest = _Guest(facts, ends_from(arguments["ends"]))
-        member = any(node.node_id == joiner for node in heads.applied.settings.nodes)
+        member = any(node.node_id == joiner for node in revision_state.applied.settings.nodes)
         # A joiner that is already a member has lost a reply. It does not count as another gateway.
         own_facts = replace(own, in_cluster=False)
-        return {"facts": own_facts.to_dict(), "settings": to_dict(heads.applied.settings), "member": member}
+        return {"facts": own_facts.to_dict(), "settings": to_dict(revision_state.applied.settings), "member": member}
 
     def _inventory(self, joiner: str, _arguments: Json) -> Json:
         self._guest_of(joiner)
         return dict(write(inventory.take(self._cluster.config, self._data)))
 
     def _survey(self, joiner: str, arguments: Json) -> Json:
-        guest, reported = self._guest_of(joiner), arguments["database"]
+        guest = self._guest_of(joiner)
+        reported = arguments["database"]
         guest.database = None if reported is None else DatabaseFacts.from_dict(reported)
         own = self._own_database(self._settings_with(guest)).database
         return {"database": None if own is None else own.to_dict()}
@@ -314,10 +317,11 @@ class Creator:
         return {"heard": heard}
 
     def _propose(self, joiner: str, _arguments: Json) -> Json:
-        guest, cluster = self._guest_of(joiner), self._cluster
+        guest = self._guest_of(joiner)
+        cluster = self._cluster
         settings = self._settings_with(guest)
         ports = cluster.heartbeat.ports()
-        own = cluster.facts(ports)
+        own = describe_self(cluster, ports)
         report = Report()
         report.add("settings", checks.check_settings(settings, own, guest.facts))
         report.add("carrier", list(checks.check_carrier(settings, own.node_id, ports, joining=True)))
@@ -332,26 +336,30 @@ class Creator:
         for finding in preflight_ports.check_files(routes, own, guest.facts, cluster.config):
             cluster.store.record("preflight", "warning", finding.text, [finding.remedy])
         with cluster.change(), cluster.state_lock:
-            heads = cluster.require_heads()
-            if heads.applied.settings == settings:
-                revision, lineage = heads.applied, heads.lineage
+            revision_state = cluster.require_revision_state()
+            if revision_state.applied.settings == settings:
+                revision = revision_state.applied
+                lineage = revision_state.lineage
             else:
-                name, key = cluster.config.node_name, cluster.signing_key()
-                drafted = revisions.draft(heads, settings, own.node_id, name, wall_time(), key)
-                prepared = revisions.prepare(heads, drafted)
-                cluster.store.save_heads(prepared)
-                revision, lineage = drafted, (heads.applied.digest, *heads.lineage)[: revisions.MAX_LINEAGE]
+                name = cluster.config.node_name
+                key = cluster.signing_key()
+                drafted = revisions.draft(revision_state, settings, own.node_id, name, wall_time(), key)
+                prepared = revisions.prepare(revision_state, drafted)
+                cluster.store.save_revision_state(prepared)
+                revision = drafted
+                lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
         return {
             "revision": revision.to_dict(),
             "lineage": list(lineage),
             "keys": write(cluster.store.keys()),
             "retired_keys": write(cluster.store.retired_keys()),
-            "facts": cluster.peer_facts_of_self().__dict__,
+            "facts": cluster.own_info().__dict__,
         }
 
     def _check_database(self, guest: _Guest, settings: Settings) -> Iterator[Finding]:
         """Repeat the joiner's database checks, and check that its database is reachable."""
-        own, other = self._own_database(settings), GatewayData(guest.facts.name, guest.database)
+        own = self._own_database(settings)
+        other = GatewayData(guest.facts.name, guest.database)
         yield from replication_preflight.check_own(own)
         yield from replication_preflight.check_both(joiner=other, creator=own)
         if own.database is not None and guest.database is not None:
@@ -359,21 +367,23 @@ class Creator:
             yield from replication_preflight.check_port(routes, guest.database.port, guest.facts.name)
 
     def _commit(self, joiner: str, arguments: Json) -> Json:
-        guest, cluster, digest = self._guest_of(joiner), self._cluster, str(arguments["digest"])
+        guest = self._guest_of(joiner)
+        cluster = self._cluster
+        digest = str(arguments["digest"])
         facts = guest.facts
         with cluster.change(), cluster.state_lock:
-            heads = cluster.require_heads()
-            if heads.applied.digest != digest:
+            revision_state = cluster.require_revision_state()
+            if revision_state.applied.digest != digest:
                 former_peer = cluster.store.peer()
-                applied = revisions.confirmed(revisions.apply(heads, digest), digest)
+                applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
                 cluster.store.set_peer(
-                    PeerFacts(joiner, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
+                    PeerInfo(joiner, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
                 )
                 try:
-                    cluster.put_in_force(applied)
+                    cluster.apply_settings(applied)
                 except BaseException:
                     cluster.store.set_peer(former_peer)
-                    cluster.store.save_heads(revisions.abort(heads, digest))
+                    cluster.store.save_revision_state(revisions.abort(revision_state, digest))
                     raise
                 cluster.store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
             self._use_up_code(joiner)
@@ -382,8 +392,8 @@ class Creator:
     def _abort(self, joiner: str, _arguments: Json) -> Json:
         self._guest_of(joiner)
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            self._cluster.store.save_heads(revisions.drop_prepared(heads, self._cluster.node_id))
+            revision_state = self._cluster.require_revision_state()
+            self._cluster.store.save_revision_state(revisions.drop_prepared(revision_state, self._cluster.node_id))
         self._guest = None
         return {}
 
@@ -391,10 +401,10 @@ class Creator:
         """Answer a joiner that lost the reply to its commit. A *no* is final: it drops the prepared revision."""
         digest = str(arguments.get("digest"))
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            if heads.knows(digest):
+            revision_state = self._cluster.require_revision_state()
+            if revision_state.knows(digest):
                 return {"member": True}
-            self._cluster.store.save_heads(revisions.abort(heads, digest))
+            self._cluster.store.save_revision_state(revisions.abort(revision_state, digest))
         return {"member": False}
 
     def _use_up_code(self, joiner: str) -> None:
@@ -414,10 +424,10 @@ class Creator:
         return self._guest
 
     def _settings_with(self, guest: _Guest) -> Settings:
-        settings = self._cluster.require_heads().applied.settings
+        settings = self._cluster.require_revision_state().applied.settings
         return with_joiner(settings, Node(guest.facts.node_id, guest.facts.name), guest.ends)
 
     @staticmethod
-    def _has_other(heads: Heads, joiner: str) -> bool:
-        nodes = heads.applied.settings.nodes
+    def _has_other(revision_state: RevisionState, joiner: str) -> bool:
+        nodes = revision_state.applied.settings.nodes
         return len(nodes) == 2 and all(node.node_id != joiner for node in nodes)

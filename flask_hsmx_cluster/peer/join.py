@@ -13,13 +13,13 @@ from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.store.store import MAX_RETIRED_KEYS
-from ..control import read_json, result_from_dict
+from ..core.rpc.client import read_json, result_from_dict
+from ..core.settings.keys import Key
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
 from ..files.preflight import check_files
-from ..heartbeat.topology import Key
 from ..interfaces.other_managers import check_managers, managers_of
 from ..preflight import checks, ports
-from ..preflight.checks import EchoWindow, Facts, Report, routes_between
+from ..preflight.checks import EchoWindow, Facts, Report
 from ..preflight.cloned_image import check_image
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
@@ -27,13 +27,14 @@ from ..replication.preflight import DatabaseFacts, GatewayData
 from ..sentence import Sentence
 from ..settings import revisions, rules
 from ..settings.model import Node, Settings, from_dict, to_dict
-from ..settings.revisions import Heads, Revision, RevisionRefused
+from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import Json, read, write
 from . import inventory, pairing
 from .http_client import PeerRoute, Post, parse_address
 from .inventory import Inventory
 from .invitation import Ends, with_joiner
-from .rpc import PeerRPC, Recipient, peer_facts
+from .own_facts import describe_self
+from .rpc import PeerRPC, Recipient, peer_facts, routes_between
 
 log = logging.getLogger(__name__)
 
@@ -96,7 +97,7 @@ class Joining:
         cluster = self._cluster
         with cluster.change():
             channel = self._connect(address, code, ends)
-            own = cluster.facts(cluster.heartbeat.ports())
+            own = describe_self(cluster, cluster.heartbeat.ports())
             creator, settings, member = _introduce(channel, own, ends)
             report = self._preflight(channel, own, creator, settings, member)
             if report.blocking:
@@ -116,7 +117,7 @@ class Joining:
         cluster = self._cluster
         with cluster.change():
             channel = self._connect(address, code, ends)
-            facts = cluster.facts(cluster.heartbeat.ports())
+            facts = describe_self(cluster, cluster.heartbeat.ports())
             creator, settings, _member = _introduce(channel, facts, ends)
             own = inventory.take(cluster.config, self._data)
             try:
@@ -138,7 +139,7 @@ class Joining:
         host, port = parse_address(address, cluster.config.http_port)
         secret = pairing.code_hash(code)
         cluster.become_own_machine()
-        self._check_ends(cluster.facts(cluster.heartbeat.ports()), ends)
+        self._check_ends(describe_self(cluster, cluster.heartbeat.ports()), ends)
         return self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
 
     def _begin(self, route: PeerRoute, port: int, secret: bytes) -> _Conversation:
@@ -173,7 +174,8 @@ class Joining:
 
     def _check_ends(self, own: Facts, ends: Ends) -> None:
         """Check what can be checked without the peer."""
-        state_dir, addresses = self._cluster.config.state_dir, [str(end.address.ip) for end in ends.values()]
+        state_dir = self._cluster.config.state_dir
+        addresses = [str(end.address.ip) for end in ends.values()]
         findings = [
             *checks.check_disk(state_dir),
             *(finding for kind, end in ends.items() for finding in rules.check_end(own.ports, own.name, kind, end)),
@@ -194,7 +196,8 @@ class Joining:
     def _preflight(
         self, channel: _Conversation, own: Facts, creator: Facts, settings: Settings, member: bool
     ) -> Report:
-        report, probe = Report(), self._cluster.heartbeat.probe_address
+        report = Report()
+        probe = self._cluster.heartbeat.probe_address
         report.add("membership", list(checks.check_membership(False, creator)))
         report.add("versions", list(checks.check_versions(own, creator)))
         report.add("clock", list(checks.check_clock(own.wall_s, creator)))
@@ -228,7 +231,8 @@ class Joining:
         try:
             reported = answer["database"]
             there = None if reported is None else DatabaseFacts.from_dict(reported)
-            joiner, other = GatewayData(own.name, here), GatewayData(creator.name, there)
+            joiner = GatewayData(own.name, here)
+            other = GatewayData(creator.name, there)
             yield from replication_preflight.check_own(joiner)
             yield from replication_preflight.check_own(other)
             yield from replication_preflight.check_both(joiner, other)
@@ -287,7 +291,7 @@ class Joining:
             if self._settle(revision, host, port) != "joined":
                 raise
             return
-        self._come_into_force(Heads(revision, lineage, peer_digest=digest))
+        self._come_into_force(RevisionState(revision, lineage, peer_digest=digest))
 
     def _settle(self, revision: Revision, host: str, port: int) -> str:
         cluster = self._cluster
@@ -311,23 +315,23 @@ class Joining:
         if answer.get("member") is not True:
             cluster.store.forget_cluster()
             return "given up: the other gateway has not applied the join"
-        self._come_into_force(Heads(revision, peer_digest=revision.digest))
+        self._come_into_force(RevisionState(revision, peer_digest=revision.digest))
         return "joined"
 
-    def _come_into_force(self, heads: Heads) -> None:
+    def _come_into_force(self, revision_state: RevisionState) -> None:
         cluster = self._cluster
         with cluster.state_lock:
             try:
-                cluster.heartbeat.apply(cluster.membership(heads))
+                cluster.heartbeat.apply(cluster.membership(revision_state))
             except ClusterError:
                 # The peer has applied settings that fail here. Leave, so that it does not wait for us.
                 cluster.heartbeat.apply(None)
-                other = self._rpc.peer(heads)
+                other = self._rpc.peer(revision_state)
                 cluster.store.forget_cluster()
                 with suppress(ClusterError):
                     self._rpc.ask("left", timeout_s=4.0, target=other)
                 raise
-            cluster.store.finish_joining(heads)
+            cluster.store.finish_joining(revision_state)
         peer = cluster.store.peer()
         cluster.store.record(
             "joined",

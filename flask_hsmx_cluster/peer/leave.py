@@ -11,7 +11,7 @@ from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from ..linux.clock import wall_time
 from ..sentence import Sentence
 from ..settings import revisions
-from ..settings.revisions import Heads
+from ..settings.revisions import RevisionState
 from .invitation import Creator, without
 from .rpc import PeerRPC, Recipient
 
@@ -47,7 +47,7 @@ class Leaving:
         with cluster.change():
             if not cluster.foreign and cluster.store.joining() is not None:
                 return self._give_up_joining(force)
-            alone = cluster.replaced or not cluster.has_peer(cluster.require_heads())
+            alone = cluster.replaced or not cluster.has_peer(cluster.require_revision_state())
             other = None if alone else self._take_leave(force)
             try:
                 with cluster.state_lock:
@@ -131,7 +131,7 @@ class Leaving:
         """
         cluster = self._cluster
         with cluster.change():
-            peer = cluster.require_heads().applied.settings.peer_of(cluster.node_id)
+            peer = cluster.require_revision_state().applied.settings.peer_of(cluster.node_id)
             if peer is None:
                 raise RequestRefused(
                     Sentence("There is no other gateway in the cluster."), Sentence("Show a pairing code instead.")
@@ -163,7 +163,7 @@ class Leaving:
                 if heard
                 else Sentence("its heartbeats arrive")
             )
-        for vip in cluster.require_heads().applied.settings.virtual_ips:
+        for vip in cluster.require_revision_state().applied.settings.virtual_ips:
             address = str(vip.address.ip)
             if cluster.heartbeat.probe_address(vip.port, address, PROBE_S):
                 return Sentence("another machine answers at %(address)s", address=address)
@@ -179,14 +179,14 @@ class Leaving:
         """Go on without the peer, with a new key: it knows the old one. Return its name."""
         cluster = self._cluster
         with cluster.state_lock:
-            heads = cluster.require_heads()
-            gone = heads.applied.settings.peer_of(cluster.node_id)
+            revision_state = cluster.require_revision_state()
+            gone = revision_state.applied.settings.peer_of(cluster.node_id)
             key = new_key((*cluster.store.keys(), *cluster.store.retired_keys()))
-            settings = without(heads.applied.settings, other)
+            settings = without(revision_state.applied.settings, other)
             author = cluster.config.node_name
-            revision = revisions.draft(heads, settings, cluster.node_id, author, wall_time(), key)
-            lineage = (heads.applied.digest, *heads.lineage)[: revisions.MAX_LINEAGE]
+            revision = revisions.draft(revision_state, settings, cluster.node_id, author, wall_time(), key)
+            lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
             cluster.store.set_peer(None)  # first: the key change must not be left half done
             cluster.store.set_pairing(None)
-            cluster.put_in_force(Heads(revision, lineage), keys=[key])
+            cluster.apply_settings(RevisionState(revision, lineage), keys=[key])
         return gone.name if gone else Sentence("The other gateway")

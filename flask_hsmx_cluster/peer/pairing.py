@@ -37,7 +37,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from ..control import MAX_MESSAGE
+from ..core.rpc.client import MAX_MESSAGE
 from ..errors import PairingFailed
 from ..sentence import Sentence
 
@@ -55,13 +55,21 @@ _CODE_CHARACTERS = 19
 
 _MAGIC = b"HSMp"
 VERSION = 1
-_HELLO, _OFFER, _REQUEST, _ANSWER, _REFUSED = 1, 2, 3, 4, 5
+_HELLO = 1
+_OFFER = 2
+_REQUEST = 3
+_ANSWER = 4
+_REFUSED = 5
 _PREFIX = struct.Struct("!4sBB")
 _HELLO_BODY = struct.Struct("!16s32s")
 _REQUEST_BODY = struct.Struct("!16s32sI32s")
 _ANSWER_BODY = struct.Struct("!I32s")
 
-_MALFORMED, _CLOSED, _WRONG_CODE, _USED, _BUSY = 1, 2, 3, 4, 5
+_MALFORMED = 1
+_CLOSED = 2
+_WRONG_CODE = 3
+_USED = 4
+_BUSY = 5
 # A restart of the peer's agent ends the exchange: later messages are refused as malformed or as a wrong code.
 _REFUSALS = {
     _MALFORMED: (
@@ -151,8 +159,10 @@ class _Channel:
     def __init__(self, shared: bytes, secret: bytes, transcript: bytes) -> None:
         salt = hashlib.sha256(transcript).digest()
         keys = HKDF(SHA256(), 128, salt=salt, info=b"hsmx-cluster pairing 1").derive(shared + secret)
-        self._joiner_confirms, self._offerer_confirms = keys[:32], keys[32:64]
-        self._to_offerer, self._to_joiner = ChaCha20Poly1305(keys[64:96]), ChaCha20Poly1305(keys[96:])
+        self._joiner_confirms = keys[:32]
+        self._offerer_confirms = keys[32:64]
+        self._to_offerer = ChaCha20Poly1305(keys[64:96])
+        self._to_joiner = ChaCha20Poly1305(keys[96:])
         self._running = salt
         self.count = 0
 
@@ -302,7 +312,8 @@ class Offerer:
         answer = handle(joiner.hex(), payload)
         confirmation, ciphertext = session.channel.seal_answer(answer)
         sealed = _ANSWER_BODY.pack(count, confirmation) + ciphertext
-        session.last_request, session.last_answer = digest, _message(_ANSWER, sealed)
+        session.last_request = digest
+        session.last_answer = _message(_ANSWER, sealed)
         return session.last_answer
 
     def _channel(self, joiner: bytes, public: bytes) -> _Channel:

@@ -39,7 +39,8 @@ MAX_READ = 256
 _SIOCGIFMTU = 0x8921
 _IFREQ = struct.Struct("16si20x")
 #: Level, then the kernel's options MTU_DISCOVER and MTU.
-_IPV4, _IPV6 = (socket.IPPROTO_IP, 10, 14), (socket.IPPROTO_IPV6, 23, 24)
+_IPV4 = (socket.IPPROTO_IP, 10, 14)
+_IPV6 = (socket.IPPROTO_IPV6, 23, 24)
 _DONT_FRAGMENT = 2
 JOB = "path MTU"
 INTERVAL_S = 30.0
@@ -121,7 +122,8 @@ def largest(listener: socket.socket, token: bytes, mtu: int, headers: int, deadl
     :param mtu: the sender's; nothing larger is waited for.
     :param deadline: by :func:`time.monotonic`. What is there by then is read, however late it is.
     """
-    found, beginning = 0, bytearray(len(token))
+    found = 0
+    beginning = bytearray(len(token))
     with suppress(OSError):
         for _ in range(MAX_READ):
             listener.settimeout(max(0.0, deadline - time.monotonic()))
@@ -162,7 +164,9 @@ class PathMtu(Manager):
     """
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
-        self._cluster, self._rpc, self._soon = cluster, rpc, soon
+        self._cluster = cluster
+        self._rpc = rpc
+        self._soon = soon
         self._measuring = threading.Lock()  # two listeners would take each other's probes
         self._lock = threading.Lock()  # for what follows; never held while the other gateway is asked
         self._peer_name = ""
@@ -206,7 +210,8 @@ class PathMtu(Manager):
         return [Finding("mtu_black_hole", text, remedy, blocking=False) for _, _, text, remedy in self.alarms()]
 
     def _losses(self, name: str) -> Iterator[str]:
-        own, peer = self._cluster.config.node_name, self._peer_name
+        own = self._cluster.config.node_name
+        peer = self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
             if (reading := readings.get(name)) and reading.black_hole:
                 yield (
@@ -252,11 +257,14 @@ class PathMtu(Manager):
 
     def _round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
         """Request one round of probes. A path on which none arrives is skipped: its heartbeats raise the alarm."""
-        tokens, listeners = {}, {}  # a token for each path: a port hears the frames of its VLANs, too
+        # a token for each path: a port hears the frames of its VLANs, too
+        tokens = {}
+        listeners = {}
         with ExitStack() as stack:
             for name, probe in probes.items():
                 with suppress(OSError):
-                    listeners[name], tokens[name] = stack.enter_context(probe.listener()), os.urandom(_TOKEN)
+                    listeners[name] = stack.enter_context(probe.listener())
+                    tokens[name] = os.urandom(_TOKEN)
             reply = self._rpc.ask(
                 "probe_mtu",
                 ASK_S,
@@ -298,7 +306,8 @@ class PathMtu(Manager):
 
     def _living_paths(self) -> dict[str, Probe]:
         """Look at the heartbeat's paths, and return how to probe those that are not down."""
-        seen, udp_port = self._cluster.heartbeat.snapshot(), self._cluster.config.heartbeat_port
+        seen = self._cluster.heartbeat.snapshot()
+        udp_port = self._cluster.config.heartbeat_port
         paths = seen["paths"]
         probes: dict[str, Probe] = {
             path["name"]: OverUdp(path["port"], path["local"], path["remote"], udp_port)

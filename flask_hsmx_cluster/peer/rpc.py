@@ -1,64 +1,43 @@
-"""Requests between the two agents: encrypted in an envelope, and sent over any link that works.
-
-The web apps carry them as opaque bytes. A request is encrypted and authenticated under the cluster key for one
-*incarnation* of its receiver: a random number that the receiver draws at start. An incarnation accepts each request
-once, so replays are refused without a clock or a disk. A request for an earlier incarnation gets a challenge with the
-current one, and the sender repeats it. A reply is bound to its request. ::
-
-    magic 4 | version 1 | kind 1 | key id 1 | sender 16 | receiver 16 | incarnation 16 | request id 16
-    salt 16 | ciphertext
-
-All fields are authenticated. Each message has its own key, derived from the cluster key, the header and the salt.
-"""
+"""Requests between the two agents: sealed in an envelope, and sent over any link that works."""
 
 from __future__ import annotations
 
 import json
 import logging
-import os
-import struct
 import threading
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
-from enum import Enum
+from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
-
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from .. import user
 from ..agent.cluster import Cluster
-from ..agent.store.store import PeerFacts
-from ..control import MAX_MESSAGE, read_json, result_from_dict
+from ..agent.store.store import PeerInfo
+from ..core.rpc.client import read_json, result_from_dict
+from ..core.rpc.dispatch import Dispatcher, UnknownRequest
+from ..core.rpc.envelope import (
+    NO_INCARNATION,
+    Receiver,
+    SealProblem,
+    SealRefused,
+    StaleIncarnation,
+    open_answer,
+    open_retired,
+    seal_request,
+)
+from ..core.rpc.envelope import Request as SealedRequest
+from ..core.rpc.request import PeerRequest, Reply
+from ..core.settings.keys import Key
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
-from ..heartbeat.topology import Key
-from ..preflight.checks import routes_between
 from ..sentence import Sentence, with_keys
 from ..settings.model import Settings
-from ..settings.revisions import Heads
-from ..values import Json, read
+from ..settings.revisions import RevisionState
+from ..values import Json, read, write
 from . import http_client
 from .http_client import PeerRoute
 
-#: Version of the layout.
-VERSION = 1
-#: Requests remembered per incarnation; when they are full, a new incarnation begins.
-MAX_REMEMBERED = 4096
-#: How long a requested failover waits until the other gateway has the name of the user, s.
-ANNOUNCE_TIMEOUT_S = 0.5
 #: The answer to an unknown request. Never reword it: peers of every version compare this text.
 NOT_UNDERSTOOD = Sentence("The other gateway does not understand the request.")
-NO_INCARNATION = bytes(16)
-_HEADER = struct.Struct("!4sBBB16s16s16s16s")
-_MAGIC = b"HSMs"
-_REQUEST, _ANSWER, _CHALLENGE = 1, 2, 3
-_TAG = 16
-#: Each message has its own key, so that one nonce serves all.
-_NONCE = bytes(12)
 log = logging.getLogger(__name__)
 #: A handler takes the sender's node id and the arguments, and returns the result.
 Handler = Callable[[str, Json], Json]
@@ -68,186 +47,14 @@ MAX_CHALLENGES = 2
 ANSWERS_KEPT = 8
 
 
-class SealProblem(Enum):
-    """Why a message was refused."""
+class UnreadableReply(RequestRefused):
+    """The other gateway has answered, but not in the declared form."""
 
-    MALFORMED = "malformed"
-    VERSION = "version"
-    UNKNOWN_KEY = "unknown_key"
-    RETIRED_KEY = "retired_key"
-    """Of a gateway that was replaced."""
-    BAD_SIGNATURE = "bad_signature"
-    STRANGER = "stranger"
-    """Meant for, or answered by, another node."""
-    REPLAY = "replay"
-    WRONG_ANSWER = "wrong_answer"
-    """An answer to another request."""
-
-
-class SealRefused(Exception):
-    """A message that is not accepted."""
-
-    def __init__(self, refusal: SealProblem) -> None:
-        super().__init__(refusal.value)
-        self.refusal = refusal
-
-
-class StaleIncarnation(Exception):
-    """The receiver has restarted: seal the request again for this incarnation."""
-
-    def __init__(self, incarnation: bytes) -> None:
-        super().__init__("the other agent has restarted")
-        self.incarnation = incarnation
-
-
-@dataclass(frozen=True)
-class Request:
-    """A request as sealed or as opened.
-
-    :param sender: node id, 32 hex digits.
-    :param payload: the plaintext.
-    :param stale: sealed for a former incarnation: answer with a challenge, carry out nothing.
-    """
-
-    sender: str
-    receiver: str
-    key: Key
-    incarnation: bytes
-    request_id: bytes
-    payload: bytes = field(repr=False)
-    stale: bool = False
-
-
-def seal_request(key: Key, sender: str, receiver: str, incarnation: bytes, payload: bytes) -> tuple[bytes, Request]:
-    """Return a sealed request, and what is needed to open its answer."""
-    request = Request(sender, receiver, key, incarnation, os.urandom(16), payload)
-    return _seal(_REQUEST, request, sender, receiver, payload), request
-
-
-def open_answer(data: bytes, request: Request) -> bytes:
-    """Return what the answer to a request says.
-
-    :raises StaleIncarnation: repeat the request for the incarnation given.
-    :raises SealRefused: it is not an answer to this request by its receiver.
-    """
-    kind, key_id, sender, receiver, _, request_id = _header(data)
-    if kind not in (_ANSWER, _CHALLENGE):
-        raise SealRefused(SealProblem.MALFORMED)
-    if key_id != request.key.key_id:
-        raise SealRefused(SealProblem.UNKNOWN_KEY)
-    if sender != request.receiver or receiver != request.sender:
-        raise SealRefused(SealProblem.STRANGER)
-    if request_id != request.request_id:
-        raise SealRefused(SealProblem.WRONG_ANSWER)
-    payload = _open(request.key, data)
-    if kind == _CHALLENGE:
-        if len(payload) != 16:
-            raise SealRefused(SealProblem.MALFORMED)
-        raise StaleIncarnation(payload)
-    return payload
-
-
-def open_retired(data: bytes, keys: Sequence[Key]) -> Request | None:
-    """Open a request under a retired key; return None for any other key.
-
-    Such a request always gets the same reply, so receiver and replay are not checked.
-
-    :raises SealRefused: it is malformed, or not authentic.
-    """
-    kind, key_id, sender, receiver, incarnation, request_id = _header(data)
-    key = next((key for key in keys if key.key_id == key_id), None)
-    if kind != _REQUEST or key is None:
-        return None
-    return Request(sender, receiver, key, incarnation, request_id, _open(key, data))
-
-
-class Receiver:
-    """Opens requests, each once. Thread-safe.
-
-    :param node_id: this gateway.
-    """
-
-    def __init__(self, node_id: str) -> None:
-        self.node_id = node_id
-        self._lock = threading.Lock()
-        self._begin()
-
-    def _begin(self) -> None:
-        self.incarnation = os.urandom(16)
-        self._seen: set[bytes] = set()
-
-    def open_request(self, data: bytes, keys: Sequence[Key]) -> Request:
-        """Return a request that is authentic and new, or authentic and ``stale``.
-
-        This proves only that the sender knows the cluster key. The caller checks membership.
-
-        :raises SealRefused: it is neither.
-        """
-        kind, key_id, sender, receiver, incarnation, request_id = _header(data)
-        if kind != _REQUEST:
-            raise SealRefused(SealProblem.MALFORMED)
-        if receiver != self.node_id or sender == self.node_id:
-            raise SealRefused(SealProblem.STRANGER)
-        key = next((key for key in keys if key.key_id == key_id), None)
-        if key is None:
-            raise SealRefused(SealProblem.UNKNOWN_KEY)
-        payload = _open(key, data)
-        with self._lock:
-            stale = incarnation != self.incarnation
-            if not stale:
-                if request_id in self._seen:
-                    raise SealRefused(SealProblem.REPLAY)
-                self._seen.add(request_id)
-                if len(self._seen) >= MAX_REMEMBERED:
-                    self._begin()
-        return Request(sender, receiver, key, incarnation, request_id, payload, stale)
-
-    def seal_answer(self, request: Request, payload: bytes) -> bytes:
-        """Return the sealed answer to a request."""
-        return _seal(_ANSWER, request, request.receiver, request.sender, payload)
-
-    def seal_challenge(self, request: Request) -> bytes:
-        """Return the answer to a stale request: the present incarnation."""
-        return _seal(_CHALLENGE, request, request.receiver, request.sender, self.incarnation)
-
-
-def _seal(kind: int, request: Request, sender: str, receiver: str, payload: bytes) -> bytes:
-    header = _HEADER.pack(
-        _MAGIC,
-        VERSION,
-        kind,
-        request.key.key_id,
-        bytes.fromhex(sender),
-        bytes.fromhex(receiver),
-        request.incarnation,
-        request.request_id,
-    )
-    salt = os.urandom(16)  # two answers to one request share their header
-    return header + salt + _cipher(request.key, header, salt).encrypt(_NONCE, payload, header)
-
-
-def _open(key: Key, data: bytes) -> bytes:
-    header, salt = data[: _HEADER.size], data[_HEADER.size : _HEADER.size + 16]
-    try:
-        return _cipher(key, header, salt).decrypt(_NONCE, data[_HEADER.size + 16 :], header)
-    except InvalidTag:
-        raise SealRefused(SealProblem.BAD_SIGNATURE) from None
-
-
-def _cipher(key: Key, header: bytes, salt: bytes) -> ChaCha20Poly1305:
-    info = b"hsmx-cluster sealed message\0" + header
-    return ChaCha20Poly1305(HKDF(SHA256(), 32, salt=salt, info=info).derive(key.secret))
-
-
-def _header(data: bytes) -> tuple[int, int, str, str, bytes, bytes]:
-    if not _HEADER.size + 16 + _TAG <= len(data) <= MAX_MESSAGE:
-        raise SealRefused(SealProblem.MALFORMED)
-    magic, version, kind, key_id, sender, receiver, incarnation, request_id = _HEADER.unpack_from(data)
-    if magic != _MAGIC:
-        raise SealRefused(SealProblem.MALFORMED)
-    if version != VERSION:
-        raise SealRefused(SealProblem.VERSION)
-    return kind, key_id, sender.hex(), receiver.hex(), incarnation, request_id
+    def __init__(self) -> None:
+        super().__init__(
+            Sentence("The other gateway's answer cannot be read."),
+            Sentence("Check that both gateways run the same version."),
+        )
 
 
 @dataclass(frozen=True)
@@ -276,7 +83,7 @@ class PeerRPC:
         self._answered: deque[tuple[bytes, str, bytes]] = deque(maxlen=ANSWERS_KEPT)  # request, from where, answer
         #: Refused sealed messages by reason.
         self.refused: Counter[SealProblem] = Counter()
-        self.handle("expect", self._on_expect)
+        self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
 
     def handle(self, verb: str, handler: Handler, strangers: bool = False) -> None:
         """Register the handler of a verb.
@@ -287,15 +94,15 @@ class PeerRPC:
 
     # -- asking -----------------------------------------------------------------------------------------------
 
-    def peer(self, heads: Heads | None = None) -> Recipient:
+    def peer(self, revision_state: RevisionState | None = None) -> Recipient:
         """Return the peer as a recipient.
 
-        :param heads: the settings that name it; None: those in force.
+        :param revision_state: the settings that name it; None: those in force.
         :raises RequestRefused: there is none.
         """
         cluster = self._cluster
-        heads = heads or cluster.require_heads()
-        settings = heads.applied.settings
+        revision_state = revision_state or cluster.require_revision_state()
+        settings = revision_state.applied.settings
         node_id = cluster.node_id
         peer = settings.peer_of(node_id)
         if peer is None:
@@ -312,9 +119,9 @@ class PeerRPC:
             return [by_kind[kind] for kind in cluster.best_first(by_kind, seen["paths"])]
 
         ways = routes(settings)
-        if heads.there is not None:  # it takes requests from the link addresses of its own settings
-            theirs = routes(heads.there.settings)
-            switched = seen["peer"] and seen["peer"]["revision"] == heads.applied.number
+        if revision_state.there is not None:  # it takes requests from the link addresses of its own settings
+            theirs = routes(revision_state.there.settings)
+            switched = seen["peer"] and seen["peer"]["revision"] == revision_state.applied.number
             ways = [*ways, *theirs] if switched else [*theirs, *ways]
         return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(ways)), cluster.store.keys())
 
@@ -332,6 +139,11 @@ class PeerRPC:
         :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
         :raises ClusterError: the peer's error.
         """
+        return self._exchange(verb, arguments, timeout_s, repeatable, target)
+
+    def _exchange(
+        self, verb: str, arguments: Json, timeout_s: float, repeatable: bool, target: Recipient | None
+    ) -> Json:
         target = target or self.peer()
         named = {"user": user.current()} if user.current() else {}
         payload = json.dumps(self._envelope({"verb": verb, "arguments": arguments, **named})).encode()
@@ -346,14 +158,33 @@ class PeerRPC:
                 Sentence("Check that both gateways run the same version."),
             ) from None
 
-    def announce(self, action: str) -> None:
-        """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
-        if user.current():
-            with suppress(ClusterError):  # the failover matters more than the name
-                self.ask("expect", ANNOUNCE_TIMEOUT_S, action=action)
+    def send(self, request: PeerRequest[Reply], timeout_s: float | None = None, to: Recipient | None = None) -> Reply:
+        """Send a request to the other agent, and return its checked reply.
+
+        :param timeout_s: instead of the one that the request declares.
+        :param to: instead of the peer in the settings in force.
+        :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
+        :raises UnknownRequest: the peer runs a version without this request.
+        :raises UnreadableReply: the reply does not fit its declared type.
+        :raises ClusterError: the peer's error.
+        """
+        timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
+        try:
+            data = self._exchange(request.wire_name, request.to_json(), timeout_s, request.is_repeatable, to)
+        except RequestRefused as error:
+            if error.message == NOT_UNDERSTOOD:
+                raise UnknownRequest(error.message, error.remedy) from None
+            raise
+        try:
+            return request.read_reply(data)
+        except ValueError as error:
+            log.debug("The reply to %s cannot be read: %s", request.wire_name, error)
+            raise UnreadableReply() from None
 
     def _ask_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
-        key, own_id, path = target.keys[0], self._cluster.node_id, self._cluster.config.peer_path
+        key = target.keys[0]
+        own_id = self._cluster.node_id
+        path = self._cluster.config.peer_path
         for _ in range(MAX_CHALLENGES + 1):
             incarnation = self._incarnations.get(target.node_id, NO_INCARNATION)
             sealed, request = seal_request(key, own_id, target.node_id, incarnation, payload)
@@ -387,7 +218,8 @@ class PeerRPC:
 
         :raises RequestRefused: it is not a request of this cluster; nothing else is said.
         """
-        store, foreign = self._cluster.store, self._cluster.foreign or self._cluster.replaced
+        store = self._cluster.store
+        foreign = self._cluster.foreign or self._cluster.replaced
         try:
             receiver = self._receiver_of(self._cluster.node_id)
             retired = open_retired(data, () if foreign else store.retired_keys())
@@ -413,14 +245,15 @@ class PeerRPC:
             return None
         return next((answer for asked, by, answer in list(self._answered) if asked == data and by != address), None)
 
-    def _carry_out(self, request: Request, address: str) -> Json:
+    def _carry_out(self, request: SealedRequest, address: str) -> Json:
         try:
             data = read_json(request.payload)
-            verb, arguments = data["verb"], data["arguments"]
-            handler, strangers = self._handlers[verb]
+            verb = data["verb"]
+            arguments = data["arguments"]
+            handler, strangers = self._handlers.get(verb) or self._typed(self.handlers.declaration_of(verb))
             if not isinstance(arguments, dict):
                 raise TypeError("arguments")
-        except (ValueError, KeyError, TypeError):
+        except (ValueError, KeyError, TypeError, UnknownRequest):
             return _refused(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
         try:
             if not self._is_member(request.sender):
@@ -450,13 +283,20 @@ class PeerRPC:
                 )
             )
 
-    def _on_expect(self, _sender: str, arguments: Json) -> Json:
-        self._cluster.store.attribution.expect(str(arguments.get("action")))
-        return {}
+    def _typed(self, declaration: type[PeerRequest[Any]]) -> tuple[Handler, bool]:
+        def handle(sender: str, arguments: Json) -> Json:
+            request = declaration.from_json(arguments)
+            request.note_sender(sender)
+            reply: Json = write(self.handlers.dispatch(request)) or {}
+            return reply
+
+        return handle, declaration.admits_strangers
 
     def _is_member(self, node_id: str) -> bool:
-        heads = self._cluster.heads()
-        return heads is not None and any(node.node_id == node_id for node in heads.applied.settings.nodes)
+        revision_state = self._cluster.revision_state()
+        return revision_state is not None and any(
+            node.node_id == node_id for node in revision_state.applied.settings.nodes
+        )
 
     def _receiver_of(self, node_id: str) -> Receiver:
         with self._lock:
@@ -472,7 +312,7 @@ class PeerRPC:
     # -- message metadata -------------------------------------------------------------------------------------
 
     def _envelope(self, content: Json) -> Json:
-        return {**content, "facts": self._cluster.peer_facts_of_self().__dict__, "role": self._cluster.role()}
+        return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
 
     def _note(self, sender: str, data: Json) -> None:
         """Store the facts that the peer sends with each message."""
@@ -481,10 +321,20 @@ class PeerRPC:
             self._cluster.store.note_peer(facts)
 
 
-def peer_facts(data: Any) -> PeerFacts | None:
+def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
+    """Return the routes to the peer by kind of link: sync first, then backup, then service."""
+    order = {"sync": 0, "backup": 1, "service": 2}
+    return {
+        link.kind: PeerRoute(str(link.ends[own_id].address.ip), str(link.ends[peer_id].address.ip))
+        for link in sorted(settings.links, key=lambda link: order[link.kind])
+        if own_id in link.ends and peer_id in link.ends
+    }
+
+
+def peer_facts(data: Any) -> PeerInfo | None:
     """Return facts from their dict form, None if they are malformed."""
     try:
-        return read(PeerFacts, data)
+        return read(PeerInfo, data)
     except ValueError:
         return None
 

@@ -17,6 +17,8 @@ from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
+from ..core.health.status import provides
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..linux.netlink import RequestSocket
@@ -24,7 +26,7 @@ from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.manager import ServicesManager
-from . import config, pppd
+from . import api, config, pppd
 
 PPPOE_JOB = "PPPoE: look"
 LOOK_INTERVAL_S = 1.0
@@ -46,8 +48,12 @@ class PPPoEManager(Manager):
     :param services: knows the process that dials.
     """
 
+    DORMANT_JOBS = (PPPOE_JOB,)
+
     def __init__(self, cluster: Cluster, rpc: PeerRPC, services: ServicesManager) -> None:
-        self._cluster, self._rpc, self._services = cluster, rpc, services
+        self._cluster = cluster
+        self._rpc = rpc
+        self._services = services
         self._states: dict[str, str] = {}
         self._shared: list[dict[str, Any]] = []
         self._share_at = 0.0
@@ -66,10 +72,16 @@ class PPPoEManager(Manager):
         return {PPPOE_JOB: (self._period_s, self.look)}
 
     def _period_s(self) -> float:
-        heads = self._cluster.heads()
-        awake = self._services.needed() or self._states or self._shared or (heads and heads.applied.settings.pppoe)
+        revision_state = self._cluster.revision_state()
+        awake = (
+            self._services.needed()
+            or self._states
+            or self._shared
+            or (revision_state and revision_state.applied.settings.pppoe)
+        )
         return LOOK_INTERVAL_S if awake else DORMANT_S
 
+    @provides(api.STATUS)
     def status(self) -> list[dict[str, Any]]:
         """Return how the connections are on this gateway."""
         found: list[dict[str, Any]] = self._services.shown("pppoe").get("connections", [])
@@ -117,6 +129,11 @@ class PPPoEManager(Manager):
             remedy = Sentence("Check that the other gateway's web app answers over the links.")
             yield Alarm("pppoe", "warning", _SESSIONS_UNKNOWN, remedy)
 
+    @handles(api.SetConnection)
+    def set_connection(self, request: api.SetConnection) -> dict[str, Any]:
+        self._cluster.require_revision_state()
+        return self.command(request.name, request.connect)
+
     def command(self, name: str, connect: bool) -> dict[str, Any]:
         """Connect or disconnect on the active gateway.
 
@@ -142,7 +159,8 @@ class PPPoEManager(Manager):
         return {"name": name, "connect": connect}
 
     def _note(self, row: dict[str, Any]) -> None:
-        before, now = self._states.get(row["name"], "down"), row["state"]
+        before = self._states.get(row["name"], "down")
+        now = row["state"]
         if now == "up" and before != "up":
             text = Sentence(
                 "PPPoE connection %(name)s is up with %(address)s on %(interface)s.",
@@ -161,7 +179,7 @@ class PPPoEManager(Manager):
             )
 
     def _share(self, sessions: list[dict[str, Any]]) -> None:
-        if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_heads()):
+        if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_revision_state()):
             return
         try:
             self._rpc.ask("pppoe_sessions", timeout_s=PEER_TIMEOUT_S, sessions=sessions)
@@ -175,10 +193,10 @@ class PPPoEManager(Manager):
         return {"active": self._cluster.role() == "active", "sessions": _sessions_of(self.status())}
 
     def _enabled_connections(self) -> list[config.Connection]:
-        heads = self._cluster.heads()
-        if heads is None or not self._cluster.has_peer(heads):
+        revision_state = self._cluster.revision_state()
+        if revision_state is None or not self._cluster.has_peer(revision_state):
             return []
-        return [connection for connection in heads.applied.settings.pppoe if connection.enabled]
+        return [connection for connection in revision_state.applied.settings.pppoe if connection.enabled]
 
     def _stand_by(self, connections: list[config.Connection]) -> None:
         """Check what a takeover needs: pppd, the ports, and the sessions that it must end."""

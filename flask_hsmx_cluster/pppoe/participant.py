@@ -69,12 +69,14 @@ class Dialler:
         return bool(self._end_by)
 
     def dial(self, program: str, directory: Path, now: float) -> None:
-        self.attempts, self.since = self.attempts + 1, now
+        self.attempts = self.attempts + 1
+        self.since = now
         self.pppd = Pppd(self.connection, program, directory)
         try:
             self.pppd.start()
         except ConfigError as error:
-            self.pppd, self.fault = None, joined([error.message, error.remedy])
+            self.pppd = None
+            self.fault = joined([error.message, error.remedy])
             self._wait(now, REDIAL_S)
 
     def release(self, now: float) -> None:
@@ -96,7 +98,8 @@ class Dialler:
         was_up = self.up
         if self.pppd.read():
             if self.up and not was_up:
-                self.since, self.fault = now, ""
+                self.since = now
+                self.fault = ""
                 self._trouble.over()
             if self._end_by:
                 if now >= self._end_by:
@@ -111,11 +114,15 @@ class Dialler:
         progress = self.pppd.log
         ended = bool(self._end_by) and not progress.fault
         lasted_s = now - self.since if was_up else 0.0
-        self.pppd, self._end_by, self.since = None, 0.0, now
+        self.pppd = None
+        self._end_by = 0.0
+        self.since = now
         if ended:
-            self.attempts, self.due_at = 0, 0.0
+            self.attempts = 0
+            self.due_at = 0.0
             return now
-        self.fault, self.refused = progress.fault, progress.wrong_password
+        self.fault = progress.fault
+        self.refused = progress.wrong_password
         self._trouble.failed(f"PPPoE connection {self.connection.name}: {self.fault}")
         if lasted_s >= LASTED_S:
             self.attempts = 1
@@ -141,10 +148,14 @@ class PPPoE:
         self._changed = threading.Condition()
         self._lines: dict[str, Dialler] = {}
         self._leaving: list[Dialler] = []  # of connections that were removed or changed
-        self._program, self._directory, self._bound_s = "/usr/sbin/pppd", Path("/nonexistent"), 1.5
+        self._program = "/usr/sbin/pppd"
+        self._directory = Path("/nonexistent")
+        self._bound_s = 1.5
         self._others: list[Mapping[str, Any]] = []
         self._ended: list[Mapping[str, Any]] = []  # of the others, since this gateway became active
-        self._serving, self._stopped, self._from = False, False, 0.0
+        self._serving = False
+        self._stopped = False
+        self._from = 0.0
         self._wakeup, self._alarm = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._thread: threading.Thread | None = None
 
@@ -187,8 +198,12 @@ class PPPoE:
                 return
             now = boot_time_s()
             for line in self._lines.values():
-                line.held, line.attempts, line.due_at, line.fault = False, 0, 0.0, ""
-            self._serving, self._from = True, now if released else now + self._bound_s + MARGIN_S
+                line.held = False
+                line.attempts = 0
+                line.due_at = 0.0
+                line.fault = ""
+            self._serving = True
+            self._from = now if released else now + self._bound_s + MARGIN_S
             self._ended = list(self._others) if released else []
             self._wake()
 
@@ -201,7 +216,8 @@ class PPPoE:
 
     def stop_now(self) -> None:
         with self._changed:
-            self._serving, self._stopped = False, True
+            self._serving = False
+            self._stopped = True
             for line in (*self._lines.values(), *self._leaving):
                 line.kill()
             self._wake()
@@ -215,7 +231,8 @@ class PPPoE:
 
         :raises RequestRefused: there is no such connection, it is switched off, or this gateway is not the active one.
         """
-        name, connect = str(wish["name"]), bool(wish["connect"])
+        name = str(wish["name"])
+        connect = bool(wish["connect"])
         with self._changed:
             line = self._lines.get(name)
             if line is None:
@@ -232,7 +249,8 @@ class PPPoE:
                     Sentence("%(name)s is disabled in the settings.", name=name), Sentence("Enable it first.")
                 )
             line.held = not connect
-            line.due_at, line.attempts = 0.0, 0
+            line.due_at = 0.0
+            line.attempts = 0
             self._wake()
 
     def status(self) -> dict[str, Any]:

@@ -27,12 +27,15 @@ from .config import Connection
 PEER_FILE = "hsmx-cluster"
 PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
 #: LCP echo interval, s, and the number of unanswered echoes that ends a session.
-ECHO_INTERVAL_S, ECHOES_LOST = 2, 3
+ECHO_INTERVAL_S = 2
+ECHOES_LOST = 3
 #: PADI timeout, s (it doubles), and number of attempts.
-DISCOVERY_S, DISCOVERIES = 1, 3
+DISCOVERY_S = 1
+DISCOVERIES = 3
 #: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
 #: s, and the first request is always lost if the provider's end starts after ours.
-ASK_AGAIN_S, ASKED = 1, 30
+ASK_AGAIN_S = 1
+ASKED = 30
 #: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
 ROUTE_METRIC = 5
 #: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
@@ -43,7 +46,8 @@ _VERSION_TIMEOUT_S = 2.0
 LONGEST_LOG_LINE = 4096
 #: Maximum log output per read, bytes. A pppd that writes more is killed.
 MAX_LOG = 256 * 1024
-_ETHERTYPE, _PADT = 0x8863, 0xA7
+_ETHERTYPE = 0x8863
+_PADT = 0xA7
 
 
 def quoted(text: str) -> str:
@@ -176,19 +180,22 @@ class PppdLog:
         self.session = int(number) & 0xFFFF
 
     def _on_connected(self, mac: str) -> None:
-        self.concentrator_mac, self.stage = mac.lower(), "negotiation"
+        self.concentrator_mac = mac.lower()
+        self.stage = "negotiation"
 
     def _on_interface(self, name: str) -> None:
         self.interface = name
 
     def _on_address(self, address: str) -> None:
-        self.address, self.stage = address, "up"
+        self.address = address
+        self.stage = "up"
 
     def _on_router(self, address: str) -> None:
         self.router = address
 
     def _on_refused(self) -> None:
-        self.fault, self.wrong_password = _EXITS[19], True
+        self.fault = _EXITS[19]
+        self.wrong_password = True
 
     def _on_silence(self, port: str) -> None:
         self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
@@ -256,7 +263,8 @@ class Pppd:
         self.connection = connection
         self.log = PppdLog()
         self.code: int | None = None
-        self._program, self._file = program, directory / f"{connection.name}.options"
+        self._program = program
+        self._file = directory / f"{connection.name}.options"
         self._process: subprocess.Popen[bytes] | None = None
         self._rest = b""
         self._asked_to_end = False
@@ -303,7 +311,8 @@ class Pppd:
         process = self._process
         if process is None or self.code is not None:
             return False
-        closed, left = False, MAX_LOG
+        closed = False
+        left = MAX_LOG
         try:
             while left > 0:
                 if closed := not (data := os.read(self.fileno(), 65536)):

@@ -120,7 +120,8 @@ def _check_others(at: int, settings: Settings) -> Iterator[Finding]:
 
 
 def _check_port(at: int, settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
-    connection, names = settings.pppoe[at], {node.node_id: node.name for node in settings.nodes}
+    connection = settings.pppoe[at]
+    names = {node.node_id: node.name for node in settings.nodes}
     if not PORT_NAME.fullmatch(connection.port):
         return
     lacking = [

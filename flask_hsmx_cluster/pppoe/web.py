@@ -48,11 +48,14 @@ class PPPoEForm(EntryForm):
 
 
 class PPPoEPage(EntryPage):
-    endpoint, edit_template, entries = "pppoe", "pppoe_edit", CONNECTIONS
+    endpoint = "pppoe"
+    edit_template = "pppoe_edit"
+    entries = CONNECTIONS
     forms = {"": PPPoEForm}
 
     def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
-        (form,), status = forms.values(), call("status")
+        (form,) = forms.values()
+        status = call("status")
         form.port.suggest(ports())
         return {
             "status": status,
@@ -68,7 +71,8 @@ class PPPoEPage(EntryPage):
         return super().edit_context(form, name)
 
     def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
-        path, findings = CONNECTIONS.path(wanted, form.row()["name"]), super().check(form, wanted)
+        path = CONNECTIONS.path(wanted, form.row()["name"])
+        findings = super().check(form, wanted)
         return [finding for finding in findings if finding.blocking or finding.field.startswith(path)]
 
 

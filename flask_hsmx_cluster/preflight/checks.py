@@ -16,7 +16,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Annotated, Any
 
-from ..agent.store.store import PeerFacts
+from ..agent.store.store import PeerInfo
 from ..errors import Finding, NetworkError
 from ..peer.http_client import PeerRoute, reachable
 from ..sentence import Sentence
@@ -32,7 +32,8 @@ CLOCK_DIFFERENCE_S = 5.0
 MIN_DISK_FREE = 50 * 1024 * 1024
 #: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
 #: address with every shared one.
-MAX_PORTS, MAX_ADDRESSES = 2048, 4096
+MAX_PORTS = 2048
+MAX_ADDRESSES = 4096
 
 #: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
 ECHO_WINDOW_S = 0.6
@@ -343,17 +344,7 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
             )
 
 
-def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
-    """Return the routes to the peer by kind of link: sync first, then backup, then service."""
-    order = {"sync": 0, "backup": 1, "service": 2}
-    return {
-        link.kind: PeerRoute(str(link.ends[own_id].address.ip), str(link.ends[peer_id].address.ip))
-        for link in sorted(settings.links, key=lambda link: order[link.kind])
-        if own_id in link.ends and peer_id in link.ends
-    }
-
-
-def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerFacts) -> Iterator[Finding]:
+def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
     """Can the peer's web app be reached over each link?"""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
@@ -466,7 +457,8 @@ class EchoWindow:
         return sorted(self._heard)
 
     def _run(self, kind: str, duration_s: float) -> None:
-        route, listener = self._routes[kind], self._listeners.get(kind)
+        route = self._routes[kind]
+        listener = self._listeners.get(kind)
         end = time.monotonic() + duration_s
         with listener or nullcontext(), socket.socket(_family(route.local), socket.SOCK_DGRAM) as sender:
             try:

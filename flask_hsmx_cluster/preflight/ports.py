@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 from ..agent.config import AgentConfig
 from ..errors import Finding
+from ..files.config import declared_files
 from ..firewall.check import USES
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import REFUSED, PeerRoute, reachable
@@ -75,7 +76,8 @@ def check_tried(
     for trial in trials:
         if not trial.why or trial.kind not in routes or (trial.use in idle and trial.why == REFUSED):
             continue
-        route, what = routes[trial.kind], USES[Use(trial.use)]
+        route = routes[trial.kind]
+        what = USES[Use(trial.use)]
         yield Finding(
             "port_closed",
             Sentence(
@@ -107,7 +109,7 @@ def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config
 
     :param config: this gateway's; both have the same ports for files.
     """
-    stated = config.stated_files
+    stated = declared_files(config.files)
     used = services([own.firmware, peer.firmware], ssh=stated.ssh_port, rsync=stated.rsync_port)
     tried = try_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
     yield from check_tried(tried, routes, own.name, peer.name, config)

@@ -12,7 +12,7 @@ from ..peer.path_mtu import PathMtu
 from ..replication.manager import ReplicationManager
 from ..settings import rules
 from ..settings.model import Settings
-from ..settings.revisions import Heads
+from ..settings.revisions import RevisionState
 from . import address_conflicts, checks
 from .checks import Report
 
@@ -29,14 +29,19 @@ class LocalPreflight:
         arbiter: ArbiterManager | None,
         networks: NetworksManager,
     ) -> None:
-        self._cluster, self._firewall, self._path_mtu = cluster, firewall, mtu
-        self._data, self._arbiter = data, arbiter
+        self._cluster = cluster
+        self._firewall = firewall
+        self._path_mtu = mtu
+        self._data = data
+        self._arbiter = arbiter
         self._networks = networks
 
-    def run(self, settings: Settings | None, heads: Heads | None) -> Report:
+    def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:
         """Check settings on this gateway. Without settings, run only the checks that need none."""
         config = self._cluster.config
-        report, node_id, ports = Report(), self._cluster.node_id, self._cluster.heartbeat.ports()
+        report = Report()
+        node_id = self._cluster.node_id
+        ports = self._cluster.heartbeat.ports()
         report.add("disk", list(checks.check_disk(config.state_dir)))
         report.add("files", list(check_files(config)))
         if self._arbiter is not None:
@@ -50,7 +55,7 @@ class LocalPreflight:
         report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
         if (findings := self._networks.preflight(settings)) is not None:
             report.add("virtual_mac", findings)
-        if heads is None:
+        if revision_state is None:
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
             report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))
             if self._data is not None:
@@ -60,7 +65,7 @@ class LocalPreflight:
             list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)),
         )
         self._firewall.preflight(report)
-        if heads is not None and self._cluster.has_peer(heads):
+        if revision_state is not None and self._cluster.has_peer(revision_state):
             holes = self._path_mtu.findings()
             if holes or self._path_mtu.measured:
                 report.add("path_mtu", holes)

@@ -23,7 +23,8 @@ _STATES: dict[str, Literal["good", "bad", "pending"]] = {
 
 def obstacles(status: Json) -> Iterator[Finding]:
     """Yield what forbids a rehearsal now."""
-    cluster, peer = status["cluster"], status["peer"]
+    cluster = status["cluster"]
+    peer = status["peer"]
     if cluster is None or peer is None:
         yield Finding(
             "ready",
@@ -62,7 +63,8 @@ def obstacles(status: Json) -> Iterator[Finding]:
 
 def services(status: Json) -> list[ServiceResult]:
     """Return everything that follows the role on a gateway that has just become active, faults first."""
-    report, found = status["services"] or {}, []
+    report = status["services"] or {}
+    found = []
     settled = report.get("stage", "") in ("", ACTIVE)  # until then, the rows are those of the passive role
 
     def add(kind: Any, name: str, state: str, problem: str) -> None:

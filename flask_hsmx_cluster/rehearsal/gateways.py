@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any, TypeVar
 
 from ..agent.cluster import Cluster
+from ..core.node.failover import announce_failover
 from ..errors import PeerUnavailable, RequestRefused
 from ..heartbeat.devices import ports_now
 from ..linux.clock import boot_time_s
@@ -20,7 +21,8 @@ from .run import Look, ProbeReport
 from .sheet import MAX_ADDRESSES, MAX_SERVICES, MAX_TEXT, Milliseconds
 
 T = TypeVar("T")
-ASK_TIMEOUT_S, FAILOVER_TIMEOUT_S = 5.0, 18.0
+ASK_TIMEOUT_S = 5.0
+FAILOVER_TIMEOUT_S = 18.0
 
 
 @dataclass(frozen=True)
@@ -58,7 +60,10 @@ class ThisGateway:
     def __init__(
         self, cluster: Cluster, rpc: PeerRPC, status: Callable[[], Json], hand_over: Callable[[], Json]
     ) -> None:
-        self._cluster, self._rpc, self._status, self._hand_over = cluster, rpc, status, hand_over
+        self._cluster = cluster
+        self._rpc = rpc
+        self._status = status
+        self._hand_over = hand_over
         self._lock = threading.Lock()
         self._prober: Prober | None = None
         rpc.handle("rehearsal_look", lambda _sender, _arguments: write(self.look()))
@@ -78,7 +83,7 @@ class ThisGateway:
                 self._prober.stop()
             self._prober = None
             if token:
-                settings = self._cluster.require_heads().applied.settings
+                settings = self._cluster.require_revision_state().applied.settings
                 wanted = targets(settings, ports_now(), self._cluster.heartbeat.peer_macs(), unpinged)
                 self._prober = Prober(wanted, token, self._cluster.role() == "active")
 
@@ -88,7 +93,7 @@ class ThisGateway:
         return ProbeReport(boot_time_s(), tuple(prober.records()), prober.delay_s)
 
     def hand_over(self) -> float:
-        self._rpc.announce("failover")
+        announce_failover(self._rpc)
         return float(self._hand_over()["took_ms"])
 
     def _on_probe(self, _sender: str, arguments: Json) -> Json:

@@ -88,7 +88,8 @@ class Logbook:
     """
 
     def __init__(self, path: Path, cluster_id: Callable[[], str]) -> None:
-        self._path, self._cluster_id = path, cluster_id
+        self._path = path
+        self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._book = Book("")
         self._runs: tuple[tuple[float, float], ...] = ()  # from and until when rehearsals ran, boot time in s
@@ -101,7 +102,8 @@ class Logbook:
 
     @property
     def book(self) -> Book:
-        book, cluster_id = self._book, self._cluster_id()
+        book = self._book
+        cluster_id = self._cluster_id()
         return book if book.cluster_id == cluster_id else Book(cluster_id)
 
     def was_running(self, since: float, until: float) -> bool:

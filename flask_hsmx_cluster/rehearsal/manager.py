@@ -17,6 +17,7 @@ from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
+from ..core.health.snapshot import Snapshot
 from ..decision import reasons
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, wall_time
@@ -73,37 +74,45 @@ class RehearsalManager(Manager):
         data: DataAdmin | None,
         soon: Callable[[str], None],
     ) -> None:
-        self._cluster, self._rpc, self._status, self._data, self._soon = cluster, rpc, status, data, soon
-        self._here, self._there = ThisGateway(cluster, rpc, status, hand_over), OtherGateway(rpc)
+        self._cluster = cluster
+        self._rpc = rpc
+        self._status = status
+        self._data = data
+        self._soon = soon
+        self._here = ThisGateway(cluster, rpc, status, hand_over)
+        self._there = OtherGateway(rpc)
         self._logbook = Logbook(Path(cluster.config.state_dir, "rehearsals.json"), self._cluster_id)
         self._beginning = threading.Lock()
         self._run: Run | None = None
         self._peer_has: dict[str, int] = {}
         self._agreed: tuple[str, Book] | None = None  # the other gateway's id, and the book that both have
         self._peer_problem: Finding | None = None
-        self._heard_at, self._clocks_differ_s = boot_time_s(), 0.0
+        self._heard_at = boot_time_s()
+        self._clocks_differ_s = 0.0
         rpc.handle("rehearsals", self._on_exchange)
         rpc.handle("rehearsal_begin", lambda _sender, wish: {"id": self._begin(from_peer(_Wish, wish).fail_back).id})
         rpc.handle("rehearsal_stop", lambda _sender, _arguments: self._stop())
 
     def _cluster_id(self) -> str:
-        heads = self._cluster.heads()
-        return heads.applied.settings.cluster_id if heads else ""
+        revision_state = self._cluster.revision_state()
+        return revision_state.applied.settings.cluster_id if revision_state else ""
 
     def _peer(self) -> tuple[str, str]:
         """Return the other gateway's id and name; empty if there is none."""
-        heads = self._cluster.heads()
-        peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+        revision_state = self._cluster.revision_state()
+        peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
         return (peer.node_id, peer.name) if peer else ("", "")
 
     # -- verbs --------------------------------------------------------------------------------------------------
 
     def overview(self) -> Json:
         """Return whether a rehearsal could begin, the weekly window, and the sheets without their details."""
-        book, status = self._logbook.book, self._status()
+        book = self._logbook.book
+        status = self._status()
         if self._peer()[0] and self._agreed is None:
             self._soon(JOB)  # a gateway that has just joined
-        running, alarming = book.running(), book.alarming()
+        running = book.running()
+        alarming = book.alarming()
         return {
             "obstacles": [finding.as_dict() for finding in self._obstacles(status)],
             "plan": self._plan(status),
@@ -167,7 +176,7 @@ class RehearsalManager(Manager):
         return {"dismissed": failed.id, "delivered": self._share()}
 
     def _set_window(self, window: Window | None, text: str) -> Json:
-        self._cluster.require_heads()
+        self._cluster.require_revision_state()
         # The clock orders changes that were made while the gateways could not reach each other.
         revision = max(self._logbook.book.window_revision + 1, int(time.time()))
         self._add(window=window, window_revision=revision, durable=True)
@@ -191,7 +200,9 @@ class RehearsalManager(Manager):
         """
         if status["peer"] is None:
             return None
-        own, peer, preference = status["node"], status["peer"], status.get("preference")
+        own = status["node"]
+        peer = status["peer"]
+        preference = status.get("preference")
         active, passive = (own, peer) if own["role"] == "active" else (peer, own)
         preferred = next((one["name"] for one in (own, peer) if preference and one["id"] == preference["node"]), "")
         returning = preference is not None and preference["left_s"] is not None
@@ -206,15 +217,14 @@ class RehearsalManager(Manager):
     def _shared(self) -> bool:
         return self._data is not None and self._data.shared
 
-    def explain(self, snapshot: Json) -> Json:
-        """Return the heartbeat's snapshot with a rehearsal as the reason of the role. The heartbeats know none."""
+    def amend_snapshot(self, snapshot: Snapshot) -> None:
+        """Name a rehearsal as the reason of the role. The heartbeats know none."""
         node = snapshot["node"]
         if node["why"] != reasons.REQUESTED:
-            return snapshot
+            return
         moved_at = boot_time_s() - node["since_s"]
-        if not self._logbook.was_running(moved_at - AGE_ERROR_S, moved_at + AGE_ERROR_S):
-            return snapshot
-        return {**snapshot, "node": {**node, "why": Sentence("a rehearsal tested the failover")}}
+        if self._logbook.was_running(moved_at - AGE_ERROR_S, moved_at + AGE_ERROR_S):
+            snapshot["node"] = {**node, "why": Sentence("a rehearsal tested the failover")}
 
     def alarms(self) -> Iterator[Alarm]:
         if (failed := self._logbook.book.alarming()) is not None:
@@ -322,7 +332,8 @@ class RehearsalManager(Manager):
         return sheet
 
     def _end(self, sheet: Sheet) -> None:
-        store, longest = self._cluster.store, sheet.longest()
+        store = self._cluster.store
+        longest = sheet.longest()
         evidence = [Sentence("Longest outage: %(ms)s ms", ms=f"{longest.ms:.0f}")] if longest else []
         if sheet.result == "failed":
             store.record("rehearsal_failed", "warning", _failure(sheet), evidence)
@@ -351,7 +362,8 @@ class RehearsalManager(Manager):
 
     def tend(self) -> str:
         """Bring the other gateway up to date, end a rehearsal that nobody conducts, and use an open window."""
-        book, peer = self._logbook.book, self._peer()[0]
+        book = self._logbook.book
+        peer = self._peer()[0]
         if peer and (book.running() or self._agreed != (peer, book)):
             self._share()
         with self._beginning:
@@ -432,11 +444,14 @@ class RehearsalManager(Manager):
         }
 
     def _take(self, data: Json) -> None:
-        message, book = from_peer(_Message, data), from_peer(Book.from_json, data.get("book"))
+        message = from_peer(_Message, data)
+        book = from_peer(Book.from_json, data.get("book"))
         if book.cluster_id == self._cluster_id():
             self._logbook.add(book)
-        self._peer_has, self._clocks_differ_s = message.has, message.wall_s - time.time()
-        self._peer_problem, self._heard_at = None, boot_time_s()
+        self._peer_has = message.has
+        self._clocks_differ_s = message.wall_s - time.time()
+        self._peer_problem = None
+        self._heard_at = boot_time_s()
 
 
 def _revisions(book: Book) -> dict[str, int]:

@@ -65,7 +65,8 @@ class ProbeRecorder:
 
     def turn(self, now: float, asked: bool) -> None:
         """Note that a request was due, and whether it was sent."""
-        record, spans = self.record, self.record.spans
+        record = self.record
+        spans = self.record.spans
         if spans and spans[-1].end >= record.until:
             spans = (*spans[:-1], replace(spans[-1], late_s=now - spans[-1].end))
         self._turns.append(now)

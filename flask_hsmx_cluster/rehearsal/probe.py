@@ -33,11 +33,18 @@ NEIGHBOUR_INTERVAL_S = 0.1
 CLOCK_INTERVAL_S = 0.02
 #: A prober ends automatically after this time, s: the gateway that started it may have died.
 MAX_S = 60.0
-_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
+_ETH_ALL = 0x0003
+_ETH_IPV4 = 0x0800
+_ETH_ARP = 0x0806
+_ETH_IPV6 = 0x86DD
 #: IEEE 802 local experimental EtherType 2. The frame holds a token and the sender's boot time.
-_ETH_CLOCK, _CLOCK = 0x88B6, struct.Struct("!Id")
+_ETH_CLOCK = 0x88B6
+_CLOCK = struct.Struct("!Id")
 #: Offsets from the network header: ARP's sender, the tokens of echoes, the end of an advertised IPv6 address.
-_ARP_SENDER_AT, _ECHO_AT, _ECHO_6_AT, _ADVERTISED_AT = 14, 24, 44, 60
+_ARP_SENDER_AT = 14
+_ECHO_AT = 24
+_ECHO_6_AT = 44
+_ADVERTISED_AT = 60
 _PACKETS_PER_TURN = 64
 
 
@@ -57,11 +64,14 @@ def targets(
 
     :param unpinged: addresses that do not answer pings.
     """
-    shared, by_name, found = shared_of(settings), {port.name: port for port in ports}, []
+    shared = shared_of(settings)
+    by_name = {port.name: port for port in ports}
+    found = []
     not_own = {planned.address.ip for planned in shared}
     wanted = {entry.address.ip: entry for entry in shared if not entry.alias and not entry.address.is_link_local}
     for ip, planned in list(wanted.items())[:MAX_ADDRESSES]:
-        port, peer_mac = by_name.get(planned.port), peer_macs.get(planned.port)
+        port = by_name.get(planned.port)
+        peer_mac = peer_macs.get(planned.port)
         own = [held.interface.ip for held in port.addresses if held.interface.ip not in not_own] if port else []
         near = [address for address in own if address in planned.address.network]
         near += [address for address in own if address.version == ip.version == 6 and address.is_link_local]
@@ -85,11 +95,13 @@ class _Asker:
     """Asks one address while the other gateway holds it."""
 
     def __init__(self, record: ProbeRecord, request: EchoRequest, token: int, active: bool, neighbours: int) -> None:
-        self.recorder, self.request = ProbeRecorder(record), request
+        self.recorder = ProbeRecorder(record)
+        self.request = request
         self._pings = record.method == "ping"
         self._interval_s = PING_INTERVAL_S if self._pings else NEIGHBOUR_INTERVAL_S * neighbours
         self.ethertype, self.packet = next(packets(request, token, insist=not self._pings))
-        self._was_active, self.asks = active, not active
+        self._was_active = active
+        self.asks = not active
         self.due = 0.0
 
     def turn(self, now: float) -> None:
@@ -102,7 +114,8 @@ class _Asker:
             self.asks &= self._was_active
             return
         if self._was_active and not self.asks:
-            self.asks, self.due = True, now
+            self.asks = True
+            self.due = now
         if self.asks and not self._pings:
             self.recorder.answer(now)
 
@@ -121,7 +134,9 @@ class Prober:
     """
 
     def __init__(self, wanted: Sequence[ProbeTarget], token: int, active: bool) -> None:
-        self._targets, self._token, self._echo = wanted, token, 1 + secrets.randbelow(2**32 - 1)
+        self._targets = wanted
+        self._token = token
+        self._echo = 1 + secrets.randbelow(2**32 - 1)
         neighbours = sum(target.record.method == "neighbour" for target in wanted)
         self._askers = {
             (target.request.port, target.request.target): _Asker(
@@ -169,7 +184,8 @@ class Prober:
         return opened
 
     def _run(self) -> None:
-        ends, clock_due = boot_time_s() + MAX_S, 0.0
+        ends = boot_time_s() + MAX_S
+        clock_due = 0.0
         peers = {(target.record.port, target.peer_mac) for target in self._targets if target.request}
         with self._socket:
             readable = select.poll()

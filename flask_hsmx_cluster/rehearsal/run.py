@@ -34,7 +34,9 @@ LEAD_S = 1.0
 #: An address has to answer without a gap for this long after a failover, s.
 STEADY_S = 1.0
 #: How long an address may stay silent, services may take to start, and the cluster to get ready again, s.
-ANSWER_S, SERVICES_S, READY_S = 5.0, 30.0, 60.0
+ANSWER_S = 5.0
+SERVICES_S = 30.0
+READY_S = 60.0
 #: How long the comparison of the data may take, s.
 COMPARE_S = 1800.0
 #: How long the way back is tried after a failure, s. It is refused until the cluster is ready again.
@@ -96,7 +98,11 @@ class Run:
         compare: Callable[[bool], Json],
         publish: Callable[[Sheet], Sheet],
     ) -> None:
-        self.sheet, self._here, self._there, self._compare, self._publish = sheet, here, there, compare, publish
+        self.sheet = sheet
+        self._here = here
+        self._there = there
+        self._compare = compare
+        self._publish = publish
         self.stopped = self._ends_pause = threading.Event()
         self._offset = Offset()
         self._asked_to_move = False
@@ -118,7 +124,10 @@ class Run:
         return replace(self.sheet, active=self._active())
 
     def _steps(self) -> None:
-        here, there, first, second = self._here, self._there, self.sheet.first, self.sheet.second
+        here = self._here
+        there = self._there
+        first = self.sheet.first
+        second = self.sheet.second
         self._note(step="failover")
         self._move(here, there, second)
         self._note(step="services")
@@ -179,7 +188,8 @@ class Run:
 
     def _move(self, giver: GatewayAccess, taker: GatewayAccess, to: str) -> None:
         """Fail over, and measure it. The taker asks before the failover, and the giver after it."""
-        token, self._offset = 1 + secrets.randbelow(2**32 - 1), Offset()
+        token = 1 + secrets.randbelow(2**32 - 1)
+        self._offset = Offset()
         try:
             taker.probe(token, ())
             self._pause(LEAD_S / 2)
@@ -197,7 +207,8 @@ class Run:
                 return all(late.steady_s() >= STEADY_S for early, late in pairs if early.spans and late.method)
 
             self._wait(answered, ANSWER_S + STEADY_S)
-            before, after = self._read(taker), self._read(giver)
+            before = self._read(taker)
+            after = self._read(giver)
         finally:
             for gateway in (self._here, self._there):
                 with suppress(ClusterError):  # a prober also ends automatically
@@ -222,7 +233,8 @@ class Run:
         """Return a gateway's records, and narrow the offset of the clocks."""
         sent = boot_time_s()
         reading = gateway.read()
-        offset, delay_s = self._offset, reading.delay_s
+        offset = self._offset
+        delay_s = reading.delay_s
         if gateway is self._there:
             offset = offset.after_outgoing(reading.now - sent).after_incoming(boot_time_s() - reading.now)
             self._offset = offset if delay_s is None else offset.after_outgoing(delay_s)
@@ -252,7 +264,8 @@ class Run:
     # -- services and data --------------------------------------------------------------------------------------
 
     def _look_at_services(self, gateway: GatewayAccess, name: str) -> None:
-        earlier, found = self.sheet.services, list[ServiceResult]()
+        earlier = self.sheet.services
+        found = list[ServiceResult]()
 
         def judged() -> bool:
             found[:] = self._active_look(gateway, name).services

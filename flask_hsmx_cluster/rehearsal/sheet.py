@@ -9,7 +9,10 @@ from typing import Annotated, Literal, get_args
 from ..values import Constraint, Count, Json, Text, between, matches, max_length, write
 
 #: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
-MAX_ADDRESSES, MAX_SERVICES, MAX_TABLES, MAX_TEXT = 8, 40, 10, 400
+MAX_ADDRESSES = 8
+MAX_SERVICES = 40
+MAX_TABLES = 10
+MAX_TEXT = 400
 SHEET_ID = "[0-9a-f]{8}"
 
 

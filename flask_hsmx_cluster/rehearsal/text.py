@@ -160,7 +160,8 @@ def steps(sheet: Json) -> list[tuple[str, Line]]:
 
 
 def _state(sheet: Json, step: str) -> str:
-    running, failed = sheet["result"] == "running", sheet["failed_step"]
+    running = sheet["result"] == "running"
+    failed = sheet["failed_step"]
     if step == failed:
         return "failed" if sheet["cause"] else "skipped"
     if step == sheet["step"]:

@@ -13,12 +13,14 @@ Severity = Literal["warning", "critical"]
 
 DAY_S = 86400
 #: A certificate that ends within so many days is an alarm.
-WARNING_DAYS, CRITICAL_DAYS = 30, 7
+WARNING_DAYS = 30
+CRITICAL_DAYS = 7
 #: A short-lived one is an alarm only in this last share of its life. ACME clients renew with a third left.
 WARNING_SHARE = 1 / 4
 CRITICAL_SHARE = 1 / 10
 #: Names of a certificate that are kept, and characters of each.
-MAX_NAMES, MAX_CHARACTERS = 20, 253
+MAX_NAMES = 20
+MAX_CHARACTERS = 253
 Names = Annotated[tuple[Annotated[str, printable(MAX_CHARACTERS)], ...], max_length(MAX_NAMES)]
 Timestamp = Annotated[int, between(1 - 2**40, 2**40 - 1)]
 

@@ -201,8 +201,10 @@ def _on(kind: Kind, before: Before, facts: GatewayFacts | None, turn: bool, now:
 
     :param turn: whether it is this one's turn.
     """
-    node, waits = before.node_id, _state(turn)
-    restarted, new = _has_restarted(kind, before, facts), _has_changed(kind, before, facts)
+    node = before.node_id
+    waits = _state(turn)
+    restarted = _has_restarted(kind, before, facts)
+    new = _has_changed(kind, before, facts)
     done = _is_renewed(kind, before, facts, now)
     note = _note(kind, facts, new, now) if turn and restarted and not done else ""
     through = restarted and note != "same"
@@ -269,7 +271,8 @@ def checks(
 
 
 def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: float) -> Iterator[Finding]:
-    name, seen = target.name, target.certificate
+    name = target.name
+    seen = target.certificate
     if not target.https:
         yield Finding(
             "renewal_unstated",

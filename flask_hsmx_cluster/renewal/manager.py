@@ -20,6 +20,8 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..agent.workers import BARE, parse_message
 from ..alarms import Alarm
+from ..core.health.status import provides
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..linux.clock import boot_time_s, machine_boot_id, wall_time
 from ..peer.rpc import PeerRPC
@@ -27,9 +29,11 @@ from ..preflight.checks import MIN_PROTOCOL
 from ..sentence import Sentence, restored, with_keys
 from ..values import Json
 from ..version import PROTOCOL, __version__
+from . import api
 from . import guide as guides
 from .certificate import Certificate
 from .guide import Before, GatewayFacts, Guide, GuideProgress, Kind, progress
+from .store import RenewalStore
 
 TITLES: dict[Kind, str] = {
     "certificate": Sentence("Certificate renewal"),
@@ -47,13 +51,16 @@ PROBE_TIMEOUT_S = 8.0
 #: Timeout of a connection to a local port, s.
 CONNECT_S = 1.0
 #: The job's period: while a renewal is under way, while something is not seen, and else, s.
-UNDER_WAY_INTERVAL_S, UNSEEN_INTERVAL_S, INTERVAL_S = 5.0, 15.0, 3600.0
+UNDER_WAY_INTERVAL_S = 5.0
+UNSEEN_INTERVAL_S = 15.0
+INTERVAL_S = 3600.0
 #: A short-lived certificate is probed more often, so that its successor is seen before an alarm is due.
 PROBES_PER_LIFETIME = 48
 #: While a renewal is under way, the own port is looked at this often, s.
 LOOK_INTERVAL_S = 15.0
 #: The other gateway may look at its port before it answers, s.
-ASK_TIMEOUT_S, ASK_LOOK_TIMEOUT_S = 3.0, 10.0
+ASK_TIMEOUT_S = 3.0
+ASK_LOOK_TIMEOUT_S = 10.0
 #: A web server that is started again shows its certificate before that, s.
 UNSEEN_ALARM_S = 120.0
 
@@ -222,13 +229,19 @@ class RenewalManager(Manager):
         soon: Callable[[str], None],
         see: Callable[[str], Certificate] = fetch_certificate,
     ) -> None:
-        self._cluster, self._rpc, self._data_alarms, self._soon, self._see = (cluster, rpc, data_alarms, soon, see)
-        self._looking, self._guiding = threading.Lock(), threading.RLock()
+        self._cluster = cluster
+        self._rpc = rpc
+        self._data_alarms = data_alarms
+        self._soon = soon
+        self._see = see
+        self._looking = threading.Lock()
+        self._guiding = threading.RLock()
         self._boot = machine_boot_id()
         self._certificate: Certificate | None = None
         self._problem = ""
         self._looked_at = self._unseen_since = float("-inf")
         self._peer_report: tuple[GatewayFacts, float] | None = None
+        self._store = RenewalStore(cluster.store.file)
         rpc.handle("renewal", self._on_renewal)
 
     def periodic_jobs(self) -> Periodic:
@@ -270,13 +283,17 @@ class RenewalManager(Manager):
             return
         with self._looking:
             try:
-                seen, problem = self._see(where), ""
+                seen = self._see(where)
+                problem = ""
             except ClusterError as error:
-                seen, problem = None, error.message[: guides.MAX_TEXT]
+                seen = None
+                problem = error.message[: guides.MAX_TEXT]
             before = self._certificate
             if problem and not self._problem:
                 self._unseen_since = boot_time_s()
-            self._certificate, self._problem, self._looked_at = seen, problem, boot_time_s()
+            self._certificate = seen
+            self._problem = problem
+            self._looked_at = boot_time_s()
         if seen is not None and before is not None and seen.fingerprint != before.fingerprint:
             self._cluster.store.record(
                 "certificate",
@@ -287,7 +304,8 @@ class RenewalManager(Manager):
 
     def own(self) -> GatewayFacts:
         """Return this gateway's present facts."""
-        config, heads = self._cluster.config, self._cluster.heads()
+        config = self._cluster.config
+        revision_state = self._cluster.revision_state()
         return GatewayFacts(
             self._cluster.node_id,
             config.node_name,
@@ -298,14 +316,14 @@ class RenewalManager(Manager):
             config.firmware_version,
             __version__,
             PROTOCOL,
-            max(MIN_PROTOCOL, heads.applied.settings.protocol if heads else 0),
+            max(MIN_PROTOCOL, revision_state.applied.settings.protocol if revision_state else 0),
         )
 
     # -- the peer -----------------------------------------------------------------------------------------------
 
     def _peer(self) -> str | None:
-        heads = self._cluster.heads()
-        peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+        revision_state = self._cluster.revision_state()
+        peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
         return peer.node_id if peer else None
 
     def _ask(self, looks: bool = False) -> GatewayFacts:
@@ -349,8 +367,12 @@ class RenewalManager(Manager):
 
     def _guide(self) -> Guide | None:
         """Return the renewal begun last by these two gateways."""
-        found = self._cluster.store.guide() if self._cluster.heads() is not None else None
+        found = self._store.load() if self._cluster.revision_state() is not None else None
         return found if found is not None and self._is_ours(found) else None
+
+    def failback_obstacle(self) -> str:
+        """The steps of a renewal move the role themselves."""
+        return Sentence("a renewal or an upgrade is under way") if self.under_way() else ""
 
     def under_way(self) -> Guide | None:
         """Return the renewal that is under way."""
@@ -358,12 +380,14 @@ class RenewalManager(Manager):
         return found if found is not None and not found.ended_at else None
 
     def _keep(self, guide: Guide) -> None:
-        self._cluster.store.set_guide(guide)
+        self._store.save(guide)
         title = TITLES[guide.kind]
         if guide.ended_at:
-            kind, text = "renewal_ended", Sentence("%(title)s ended (started on %(by)s).", title=title, by=guide.by)
+            kind = "renewal_ended"
+            text = Sentence("%(title)s ended (started on %(by)s).", title=title, by=guide.by)
         else:
-            kind, text = "renewal_begun", Sentence("%(title)s started on %(by)s.", title=title, by=guide.by)
+            kind = "renewal_begun"
+            text = Sentence("%(title)s started on %(by)s.", title=title, by=guide.by)
         self._cluster.store.record(kind, "info", text)
         self._soon(JOB)
 
@@ -381,14 +405,15 @@ class RenewalManager(Manager):
 
         :raises RequestRefused: one is under way, or it could not be followed.
         """
-        self._cluster.require_heads()
+        self._cluster.require_revision_state()
         with self._guiding:
             if self.under_way() is not None:
                 raise RequestRefused(
                     Sentence("A renewal is already in progress."), Sentence("Continue it, or end it first.")
                 )
         self._look()
-        theirs, own = self._ask(looks=True), self.own()
+        theirs = self._ask(looks=True)
+        own = self.own()
         if kind == "certificate" and (unstated := [gateway.name for gateway in (own, theirs) if not gateway.https]):
             raise RequestRefused(
                 Sentence(
@@ -432,7 +457,7 @@ class RenewalManager(Manager):
 
     # -- failover --------------------------------------------------------------------------------------------
 
-    def demand_safe(self) -> None:
+    def check_handover(self) -> None:
         """Refuse a requested failover during a renewal unless the peer passes the checks.
 
         The peer probes its port now; an unknown result fails. Automatic failovers are not checked: an old certificate
@@ -472,9 +497,14 @@ class RenewalManager(Manager):
         own = self.own()
         return {own.node_id: own, **({self._peer_report[0].node_id: self._peer_report[0]} if self._peer_report else {})}
 
+    @handles(api.GetRenewal)
+    @provides(api.STATUS)
     def status(self) -> Json:
         """Return both gateways side by side, and how far a renewal is."""
-        guide, facts, active, now = self._guide(), self._facts(), self._active(), time.time()
+        guide = self._guide()
+        facts = self._facts()
+        active = self._active()
+        now = time.time()
         found: GuideProgress | None = None
         checks: list[Finding] = []
         if guide is not None and not guide.ended_at:

@@ -37,7 +37,8 @@ def look(host: str, port: int) -> Certificate:
     """Return the server's certificate, or raise :class:`NotSeen`."""
     where = Sentence("%(host)s port %(port)s", host=host, port=port)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     # Legacy TLS is safe here, since no data is sent.
     context.set_ciphers("ALL:!aNULL:@SECLEVEL=0")
     context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED

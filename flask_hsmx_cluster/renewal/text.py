@@ -110,7 +110,10 @@ def steps(renewal: Json) -> list[StepWords]:
 
 
 def _step(renewal: Json, step: Json) -> StepWords:
-    kind, name, key, state = renewal["kind"], step["name"], step["key"], step["state"]
+    kind = renewal["kind"]
+    name = step["name"]
+    key = step["key"]
+    state = step["state"]
     other = next((gateway["name"] for gateway in renewal["gateways"] if gateway["node"] != step["node"]), "")
     head, text = _tasks(kind, key, name, other)
     state_text = {"done": _("done"), "now": _("now"), "next": _("later")}[state]
@@ -170,7 +173,8 @@ def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
 
 
 def _note(renewal: Json, step: Json) -> str:
-    name, note = step["name"], step["note"]
+    name = step["name"]
+    note = step["note"]
     if note == "same":
         if renewal["kind"] == "certificate":
             return _(
@@ -198,7 +202,8 @@ def _note(renewal: Json, step: Json) -> str:
 
 def lines(renewal: Json) -> Iterator[TableRow]:
     """Yield the rows of the table that compares both gateways."""
-    both, begun = renewal["gateways"], renewal["kind"] is not None
+    both = renewal["gateways"]
+    begun = renewal["kind"] is not None
 
     def row(label: str, cell: Any) -> TableRow:
         return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in both))

@@ -357,7 +357,8 @@ def give_to_apply_role(connection: Connection, subscription: str) -> None:
 
 def grant_apply(connection: Connection) -> None:
     """Grant the apply role access to shared tables, their partitions and the sequences of local columns."""
-    role, publications = sql.Identifier(APPLY_ROLE), list(PUBLICATIONS)
+    role = sql.Identifier(APPLY_ROLE)
+    publications = list(PUBLICATIONS)
     _grant_connect(connection, APPLY_ROLE)
     for kind, schema, name in connection.execute(_APPLY_UNGRANTED, (publications, APPLY_ROLE)).fetchall():
         rights = "USAGE ON SEQUENCE" if kind == "S" else "SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON TABLE"

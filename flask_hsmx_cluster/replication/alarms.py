@@ -69,10 +69,13 @@ class ApplyWatch:
         rose = any(count > self._errors.get(name, count) for name, count in errors.items())
         self._errors = errors
         if not expected or not on:
-            self._rises, self._well_at, self.stopped = 0, now, False
+            self._rises = 0
+            self._well_at = now
+            self.stopped = False
             return False
         if rose:
-            self._rises, self._rose_at = self._rises + 1, now
+            self._rises = self._rises + 1
+            self._rose_at = now
         elif now - self._rose_at >= CALM_S:
             self._rises = 0
         if all(stream["worker_pid"] for stream in on):
@@ -214,7 +217,8 @@ class DataChecks:
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
-        self._shown, self._trouble = {}, None
+        self._shown = {}
+        self._trouble = None
         self._streams = StreamHealth()
         self.peer_silent(gone=True)
         self.registry.clear()
@@ -299,14 +303,15 @@ class DataChecks:
 
     def _names(self) -> tuple[str, str]:
         cluster = self._cluster
-        heads = cluster.heads()
-        peer = heads.applied.settings.peer_of(cluster.node_id) if heads else None
+        revision_state = cluster.revision_state()
+        peer = revision_state.applied.settings.peer_of(cluster.node_id) if revision_state else None
         return cluster.config.node_name, peer.name if peer else Sentence("the other gateway")
 
     def _older(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
         own_name, peer_name = self._names()
-        facts, own = self._cluster.store.peer(), self._cluster.config.firmware_version
+        facts = self._cluster.store.peer()
+        own = self._cluster.config.firmware_version
         peer = facts.firmware if facts else ""
         if not peer or peer == own:
             return Sentence(

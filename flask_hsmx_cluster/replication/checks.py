@@ -30,7 +30,8 @@ from .task import BackgroundTask
 from .write_fence import unprotected
 
 #: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
-WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
+WAL_WARNING = 0.4
+WAL_CRITICAL = 0.8
 #: Findings per report. If many tables have the same problem, a few examples suffice.
 MAX_FINDINGS = 60
 #: How much of the server's log is searched for a worker's last error, bytes.
@@ -81,7 +82,8 @@ def look(connection: Connection, gateway: CheckedGateway, peer: Connection | Non
         if peer is not None:
             migration_state.exchange_steps(connection, peer)
         result.findings += migration_state.skipped_step_findings(connection, gateway.name)
-        declared, now = gateway.declared, table_checks.present_scope(connection, gateway.declared)
+        declared = gateway.declared
+        now = table_checks.present_scope(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _columns_missing(table_checks.located(connection, declared), now)

@@ -145,7 +145,10 @@ class FlushControl:
         slots: Callable[[], list[str]],
         peer_id: Callable[[], str],
     ) -> None:
-        self._open_own, self._open_peer, self._slots, self._peer_id = open_own, open_peer, slots, peer_id
+        self._open_own = open_own
+        self._open_peer = open_peer
+        self._slots = slots
+        self._peer_id = peer_id
         self._thread: threading.Thread | None = None
         self._parted = Trouble(log, "This gateway's data continues the active gateway's again")
 
@@ -173,12 +176,14 @@ class FlushControl:
     def _may_follow(self, own: Connection, peer: Connection) -> bool:
         """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
         timelines.begin(own)
-        streams, begun = subscriptions.streams(own), timelines.numbered(peer)
+        streams = subscriptions.streams(own)
+        begun = timelines.numbered(peer)
         reasons = [
             timelines.went_back(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
             for stream in streams
         ]
-        there, here = next(filter(None, reasons), ""), timelines.followed_older(own, peer)
+        there = next(filter(None, reasons), "")
+        here = timelines.followed_older(own, peer)
         if there:
             self._parted.failed(f"The active gateway went back in time: {there}")
         if here:
@@ -192,7 +197,8 @@ class FlushControl:
         return bool(streams)
 
     def _keep(self, own: Connection, peer: Connection) -> None:
-        before, notified_at = False, -LOOK_SELDOM_S
+        before = False
+        notified_at = -LOOK_SELDOM_S
 
         def notified(_: object) -> None:
             nonlocal notified_at
@@ -257,16 +263,22 @@ class WriteThrottle:
         :param written: position of this gateway's log, bytes.
         :param applied: up to where the peer has applied it; None: it is not to be waited for.
         """
-        before, self._written = self._written, written
+        before = self._written
+        self._written = written
         if applied is None or before is None or applied >= before:  # it has what was written at the last look
-            self._began, self.ms = None, 0
+            self._began = None
+            self.ms = 0
             return 0
         left = written - applied
         if self._began is None:
-            self._began, self._first, self._low, self._low_at = at, left, left, at
+            self._began = at
+            self._first = left
+            self._low = left
+            self._low_at = at
             return 0
         if left < self._low:
-            self._low, self._low_at = left, at
+            self._low = left
+            self._low_at = at
         if at - self._low_at > GIVE_UP_S:
             self.ms = 0
         elif left > self._first * (1 - (at - self._began) / CATCH_UP_S):
@@ -291,7 +303,8 @@ class FollowerMonitor:
         notice_name: Callable[[str], None],
     ) -> None:
         self._notice_name = notice_name
-        self._connection, self._setup = connection, setup
+        self._connection = connection
+        self._setup = setup
         self._seen_lsn = "0/0"
         self._throttle = WriteThrottle()
         self._throttled_ms: int | None = None  #: the delay last set in the database
@@ -303,7 +316,8 @@ class FollowerMonitor:
         writes up to the previous call. With asynchronous commits, applying them is enough, provided that the peer has
         passed the check in :class:`FlushControl` and is not ahead of our WAL.
         """
-        connection, setup = self._connection(), self._setup()
+        connection = self._connection()
+        setup = self._setup()
         slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
         found = follower(connection, slot)
         row = connection.execute(

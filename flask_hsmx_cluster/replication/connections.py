@@ -153,7 +153,10 @@ def last_apply_error(log: str) -> str:
     for line in log.split("\n"):
         if not line.startswith("\t"):  # a tab marks a continuation line
             if begins := _LOG_ERROR.search(line):
-                reason, table, prefix, part = begins[1], "", line[: begins.start()], "ERROR"
+                reason = begins[1]
+                table = ""
+                prefix = line[: begins.start()]
+                part = "ERROR"
             else:
                 part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
@@ -213,7 +216,8 @@ def failures(what: str) -> Iterator[None]:
     try:
         yield
     except psycopg.OperationalError as error:
-        line, remedy = _first_line(error), Sentence("Check that PostgreSQL is running, and check its log.")
+        line = _first_line(error)
+        remedy = Sentence("Check that PostgreSQL is running, and check its log.")
         if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
             remedy = Sentence("Run `flask cluster database prepare` as root.")
         raise DatabaseFailure(

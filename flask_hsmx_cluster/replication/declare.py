@@ -313,7 +313,8 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
 
 
 def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
-    schema, key = schema_of(table), tuple(column.name for column in table.primary_key)
+    schema = schema_of(table)
+    key = tuple(column.name for column in table.primary_key)
     if isinstance(found, Local):
         for column in table.columns:
             if column.info.get(INFO, "local") != "local":
@@ -571,7 +572,8 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
         columns = [column.name for column in constraint.columns]
         if other is None or (found.columns and not set(columns) <= set(found.columns)):
             continue
-        field, names = f"{found.name}.{columns[0]}", ", ".join(columns)
+        field = f"{found.name}.{columns[0]}"
+        names = ", ".join(columns)
         if found.kind == "local":
             if other.kind != "local":
                 yield Finding(

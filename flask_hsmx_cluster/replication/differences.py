@@ -174,8 +174,10 @@ class DifferenceMonitor:
             )
 
     def _pair(self) -> str:
-        heads = self._cluster.heads()
-        return " ".join(sorted(node.node_id for node in heads.applied.settings.nodes)) if heads else ""
+        revision_state = self._cluster.revision_state()
+        return (
+            " ".join(sorted(node.node_id for node in revision_state.applied.settings.nodes)) if revision_state else ""
+        )
 
     def _load(self) -> None:
         try:

@@ -36,7 +36,8 @@ def events_between(before: dict[str, Any], now: dict[str, Any], peer: str) -> li
 
 
 def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
-    was, is_now = _copy(before), _copy(now)
+    was = _copy(before)
+    is_now = _copy(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
         yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:

@@ -46,7 +46,8 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
 
 
 def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
-    own, peer = gateways.own, gateways.peer
+    own = gateways.own
+    peer = gateways.peer
     publications = [
         name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
     ]
@@ -70,13 +71,17 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             began = time.monotonic()
 
             def report(done: Amount) -> None:
-                progress.done, progress.done_bytes, progress.tables_done = done.rows, done.bytes, done.tables
+                progress.done = done.rows
+                progress.done_bytes = done.bytes
+                progress.tables_done = done.tables
                 progress.total = max(progress.total, done.rows)
                 progress.left_s = left_s(began, done.bytes, progress.total_bytes)
 
             copy = Copy(gateways, tables, report)
             total = copy.plan()
-            progress.total, progress.total_bytes, progress.tables = total.rows, total.bytes, total.tables
+            progress.total = total.rows
+            progress.total_bytes = total.bytes
+            progress.tables = total.tables
             _clear(gateways, ours)
             copy.leave_indexes()
             copy.run(seen)
@@ -89,7 +94,8 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             ),
             Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
         ) from None
-    progress.step, progress.left_s = Sentence("Building indexes"), None
+    progress.step = Sentence("Building indexes")
+    progress.left_s = None
     complete_indexes(own, gateways.open_own, ours)
     subscriptions.make_slots(own, scope, gateways.peer_id)
     for name in subscriptions.subscriptions(scope):
@@ -121,7 +127,8 @@ def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
 
 def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     """Remove all shared rows."""
-    own, left = gateways.own, list(tables)
+    own = gateways.own
+    left = list(tables)
     # TRUNCATE is refused if a local table, or another owner's, refers to one of them.
     refused = psycopg.errors.FeatureNotSupported, psycopg.errors.InsufficientPrivilege
     with contextlib.suppress(*refused), owner_rights.transaction(own) as owners:
@@ -208,7 +215,8 @@ class Following(BackgroundTask):
         self._require_same = require_same
         self._scope = scope
         self._follows = follows
-        self._progress, self._abandoned = Progress(), False
+        self._progress = Progress()
+        self._abandoned = False
         self._term = 0
         self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
@@ -220,7 +228,8 @@ class Following(BackgroundTask):
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress.first_error if term == self._term else ""
-            self._progress, self._abandoned = Progress(first_error=first_error), False
+            self._progress = Progress(first_error=first_error)
+            self._abandoned = False
             self._term = term
             self._start(lambda: self._follow(other, self._progress))
         return self.state()
@@ -228,7 +237,8 @@ class Following(BackgroundTask):
     def abandon(self) -> None:
         """Forget the last run, so that the next cluster does not report it. It may still be waiting for the peer."""
         self._abandoned = True
-        self._progress, self._state = Progress(), self._idle
+        self._progress = Progress()
+        self._state = self._idle
 
     def _follow(self, other: Other, progress: Progress) -> None:
         try:
@@ -262,7 +272,8 @@ class Following(BackgroundTask):
         return outcome
 
     def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
-        scope, fork = self._scope(), other.fork
+        scope = self._scope()
+        fork = other.fork
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(
             gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)

@@ -47,7 +47,8 @@ def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     place = _place(make_url(url or url_of(db) or ""))
     same = [others.pop(name) for name in list(others) if name in db.engines and _place(db.engines[name].url) == place]
     if same:  # several binds may name one database
-        parts, metadata = [*filter(None, [metadata]), *same], MetaData()
+        parts = [*filter(None, [metadata]), *same]
+        metadata = MetaData()
         for table in (table for part in parts for table in part.tables.values() if table.key not in metadata.tables):
             table.to_metadata(metadata).info = table.info
     return Models(metadata, {name or "default": bound for name, bound in others.items()})

@@ -83,7 +83,9 @@ class Copy:
     """
 
     def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[Amount], None]) -> None:
-        self._gateways, self._tables, self._report = gateways, tables, report
+        self._gateways = gateways
+        self._tables = tables
+        self._report = report
         self._lock = threading.Lock()
         self._stopped = threading.Event()
         self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
@@ -93,8 +95,10 @@ class Copy:
 
     def plan(self) -> Amount:
         """Cut the tables into ranges; returns what there is to copy, its rows as PostgreSQL estimates them."""
-        total, ranges = Amount(tables=len(self._tables)), []
-        peer, ours = self._gateways.peer, counterparts(self._gateways.own, self._tables)
+        total = Amount(tables=len(self._tables))
+        ranges = []
+        peer = self._gateways.peer
+        ours = counterparts(self._gateways.own, self._tables)
         for table in self._tables:
             here = ours[table.schema, table.name]
             oids = [relation.oid for relation in table.relations]
@@ -151,7 +155,8 @@ class Copy:
             raise
 
     def _copy(self, own: Connection, peer: Connection, part: _Range) -> None:
-        table, how = part.table, sql.SQL("(FORMAT binary)" if part.binary else "")
+        table = part.table
+        how = sql.SQL("(FORMAT binary)" if part.binary else "")
         pages = sql.SQL("")
         if part.pages is not None:
             first, last = part.pages

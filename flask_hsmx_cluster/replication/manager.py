@@ -15,6 +15,8 @@ from ..agent.cluster import Cluster
 from ..agent.manager import WorkerManager, problem_status
 from ..agent.scheduler import Periodic
 from ..agent.workers import ReplicatorProcess
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import provides
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
@@ -23,7 +25,7 @@ from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence, joined
 from ..settings.model import Settings
-from . import peer_replies, preflight
+from . import api, peer_replies, preflight
 from .alarms import DataChecks
 from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
@@ -55,11 +57,13 @@ COMPARE_INTERVAL_S = 1.0
 #: How often the peer's facts are requested, s. Alarms are sent at once.
 FACTS_INTERVAL_S = 10.0
 #: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
-ASK_S, ASK_AGAIN_S = 3.0, 15.0
+ASK_S = 3.0
+ASK_AGAIN_S = 15.0
 #: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
 WARM_S = 0.1
 #: Timeouts of that warm-up, and of each of its writes, s.
-MAX_WARM_UP_S, MAX_CONFIRM_S = 5.0, 1.0
+MAX_WARM_UP_S = 5.0
+MAX_CONFIRM_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
 LINK_INTERVAL_S = 0.5
 
@@ -87,7 +91,8 @@ class DataLinks:
         :param now: boot time, s.
         """
         if peer != self._peer:
-            self._peer, self._had_at = peer, {}
+            self._peer = peer
+            self._had_at = {}
         self._had_at |= dict.fromkeys((*addresses, *there), now)
         return [address for address, at in self._had_at.items() if address not in addresses and now - at < FORMER_S]
 
@@ -127,7 +132,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
     ) -> None:
         super().__init__(worker, started)
-        self._cluster, self._rpc = cluster, rpc
+        self._cluster = cluster
+        self._rpc = rpc
         self._peer_facts: dict[str, Any] | None = None
         self._unseen: ClusterError | None = None
         declared = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
@@ -136,7 +142,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self.registry = self._checks.registry
         self._facts_at = float("-inf")
         self._condition = Condition.SOUND
-        self._when_shared: Callable[[], None] = lambda: None
+        self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
         self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
@@ -162,7 +168,24 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if self.shared:
             call()
         else:
-            self._when_shared = call
+            self._when_shared.append(call)
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        self.when_shared(lambda: schedule(self.data_jobs()))
+        schedule(self.periodic_jobs())
+
+    def notice_leave(self) -> None:
+        self.set_up()
+
+    def directories(self) -> list[str]:
+        return [directory] if (directory := self.directory()) else []
+
+    def database_fault(self) -> str:
+        return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")
+
+    @provides(api.STATUS)
+    def section(self, snapshot: Snapshot) -> dict[str, Any] | None:
+        return {**self.status(), **snapshot["data"], "quarantine": []} if self.shared else None
 
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
@@ -184,7 +207,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
             log.info("The database has been prepared and is now shared")
             self._worker.shared = self._reapply_due = True
-            self._when_shared()
+            for call in self._when_shared:
+                call()
         return self._worker.shared
 
     def _first_set_up(self) -> None:
@@ -206,12 +230,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         found = self._credentials()
         self._ensure_running()
         self._update_scope()
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             if self._creating:
                 return Sentence("a cluster is being created")
             # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
-            verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
+            verb = "stand_by" if self._cluster.store.revision_state() is not None else "forget"
             if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
                 if verb == "forget":
                     Path(self._cluster.config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
@@ -220,7 +244,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._parted = verb
             self._checks.forget()
             return Sentence("not in a cluster")
-        wanted = self._wanted(found.dsn, self._peer(), link_addresses(heads.applied.settings, self._cluster.node_id))
+        wanted = self._wanted(
+            found.dsn, self._peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id)
+        )
         if wanted != self._in_force:
             keep = self._cluster.role() == "active" or self._in_force is None
             self._parted = ""
@@ -296,15 +322,15 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _peer(self) -> dict[str, Any] | None:
         """Return what is known of the other gateway's database."""
         cluster = self._cluster
-        heads = cluster.require_heads()
-        settings = heads.applied.settings
+        revision_state = cluster.require_revision_state()
+        settings = revision_state.applied.settings
         peer = settings.peer_of(cluster.node_id)
         if peer is None:
             self._peer_facts = None
             return None
         facts = self._ask_facts(peer.node_id)
         addresses = link_addresses(settings, peer.node_id)
-        former = link_addresses(heads.there.settings, peer.node_id) if heads.there else []
+        former = link_addresses(revision_state.there.settings, peer.node_id) if revision_state.there else []
         return {
             "node_id": peer.node_id,
             "name": peer.name,
@@ -325,7 +351,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._peer_facts = {**peer_replies.facts(answer), "node_id": peer_id}
             except ClusterError as error:
                 self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
-                self._peer_facts, self._facts_timeout_s = None, ASK_AGAIN_S
+                self._peer_facts = None
+                self._facts_timeout_s = ASK_AGAIN_S
             else:
                 self._strange.over()
                 self._facts_timeout_s = ASK_S
@@ -363,7 +390,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def _ask_condition(self) -> None:
         """Fetch the database's condition while there is no report. Without an answer the last one stands."""
-        if self._cluster.heads() is None:
+        if self._cluster.revision_state() is None:
             self._condition = Condition.SOUND
         elif self._problem or self._unseen:
             with suppress(ClusterError):
@@ -466,14 +493,18 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return Sentence("OK")
 
     def proofs(self) -> Iterable[Proof]:
-        heads = self._cluster.heads()
-        if not self.shared or heads is None or heads.applied.settings.peer_of(self._cluster.node_id) is None:
+        revision_state = self._cluster.revision_state()
+        if (
+            not self.shared
+            or revision_state is None
+            or revision_state.applied.settings.peer_of(self._cluster.node_id) is None
+        ):
             return ()
         return list(self._checks.proofs())
 
     def update_alarms(self) -> None:
         problem = self._problem or self._unseen
-        formed = self._cluster.heads() is not None
+        formed = self._cluster.revision_state() is not None
         self._checks.update((problem.message, problem.remedy) if problem and formed else None)
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
@@ -545,8 +576,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def _update_scope(self) -> None:
         if self._pair_scope.depends_on_peer:
-            heads = self._cluster.store.heads()  # a gateway that stays out has not left
-            peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+            revision_state = self._cluster.store.revision_state()  # a gateway that stays out has not left
+            peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
     def _still_shared(self, peer_id: str) -> list[str]:
@@ -557,7 +588,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     # -- before a requested failover -------------------------------------------------------------------------
 
-    def warm_up_handover(self) -> None:
+    def prepare_handover(self) -> None:
         """On the active gateway, before a requested failover: wait until the peer confirms both streams quickly.
 
         Writes continue meanwhile. If the database itself has failed, the failover needs no confirmation.
@@ -578,8 +609,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             if time.monotonic() > deadline:
                 break
             time.sleep(WARM_UP_INTERVAL_S)
-        peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
-        name, seconds = peer.name if peer else Sentence("The other gateway"), f"{answer['took_s']:.2f}"
+        peer = self._cluster.require_revision_state().applied.settings.peer_of(self._cluster.node_id)
+        name = peer.name if peer else Sentence("The other gateway")
+        seconds = f"{answer['took_s']:.2f}"
         slow = Sentence(
             "%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than %(fast)s s.",
             name=name,

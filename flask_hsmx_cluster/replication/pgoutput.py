@@ -304,7 +304,8 @@ class Decoder:
 
     def _update(self, data: bytes) -> Update:
         relation = self._known(_U32.unpack_from(data, 1)[0])
-        position, old = 5, None
+        position = 5
+        old = None
         if data[5] in b"KO":
             old, position = _row(data, 6, relation)
         _marks(data, position, b"N")

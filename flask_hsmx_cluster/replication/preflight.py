@@ -23,7 +23,8 @@ SPARE_BYTES = 256 * 1024 * 1024
 #: Timeout of the port probe, s.
 PORT_TIMEOUT_S = 2.0
 #: Tables that are named in one finding, and tables whose layout is asked for.
-MAX_NAMES_SHOWN, MAX_LAYOUTS = 8, 32
+MAX_NAMES_SHOWN = 8
+MAX_LAYOUTS = 32
 _MAX_FINDINGS = 500
 #: PostgreSQL's SSLRequest: answered with one byte, before any login. ``S``: it speaks TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
@@ -119,7 +120,8 @@ def check_own(gateway: GatewayData) -> Iterator[Finding]:
 
 def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
     """Check that the joiner's database can become a replica of the creator's."""
-    here, there = joiner.database, creator.database
+    here = joiner.database
+    there = creator.database
     if here is None and there is None:
         return
     if here is None or there is None:
@@ -227,7 +229,8 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
 def listed(names: Sequence[str] | set[str]) -> str:
     """Return the first few names as a list in words."""
     ordered = sorted(name.removeprefix("public.") for name in names)
-    shown, more = ", ".join(ordered[:MAX_NAMES_SHOWN]), len(ordered) - MAX_NAMES_SHOWN
+    shown = ", ".join(ordered[:MAX_NAMES_SHOWN])
+    more = len(ordered) - MAX_NAMES_SHOWN
     return Sentence("%(names)s and %(n)s more", names=shown, n=more) if more > 0 else shown
 
 

@@ -211,7 +211,8 @@ def renew_secrets(connection: Connection, path: Path) -> None:
 
 def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
     """Change settings with ``ALTER SYSTEM``, recording their original values first."""
-    present, former = _auto_conf(connection), _load_originals(connection)
+    present = _auto_conf(connection)
+    former = _load_originals(connection)
     _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
     for name, value in values.items():
         _alter_system(connection, name, value)
@@ -222,7 +223,8 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
 
     Settings without which the server would not start with third-party replication slots are kept.
     """
-    present, former = _auto_conf(connection), _load_originals(connection)
+    present = _auto_conf(connection)
+    former = _load_originals(connection)
     if former:
         _save_originals(connection, former)
     kept = (

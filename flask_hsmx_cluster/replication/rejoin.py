@@ -154,7 +154,9 @@ class _Rejoin:
         timeout_s: float,
         stalled: Collection[str],
     ) -> None:
-        self._gateways, self._own, self._peer = gateways, gateways.own, gateways.peer
+        self._gateways = gateways
+        self._own = gateways.own
+        self._peer = gateways.peer
         self._scope = scope
         self._source = Source(gateways.own_id, fork.term)
         self._progress = progress
@@ -291,7 +293,8 @@ class _Rejoin:
         reasons = [timelines.went_back(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions]
         reasons.append(timelines.followed_older(self._peer, self._own))
         there = next(filter(None, reasons), "")
-        self._older_here, self._older_there = bool(here), bool(there)
+        self._older_here = bool(here)
+        self._older_there = bool(there)
         if here:
             self._reasons.append(Sentence("This gateway's database went back in time: %(evidence)s", evidence=here))
         if there:
@@ -347,10 +350,8 @@ class _Rejoin:
                 Sentence("Install the same firmware on both gateways."),
             )
         way: Way = "resume"
-        needed, stalled = (
-            bool(compare or dirty or unsure or self._lost_origin(branch)),
-            branch.subscription in self._stalled,
-        )
+        needed = bool(compare or dirty or unsure or self._lost_origin(branch))
+        stalled = branch.subscription in self._stalled
         if needed or stalled or self._backlog(branch) > self._most_applied:
             way = "compare" if compare else "replace"
             self._stop(branch)

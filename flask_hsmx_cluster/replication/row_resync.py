@@ -75,7 +75,8 @@ class _Table:
     unknown: int = 0
 
     def __post_init__(self) -> None:
-        self.theirs, self.ours = Rows(self.shared), Rows(self.shared, self.here)
+        self.theirs = Rows(self.shared)
+        self.ours = Rows(self.shared, self.here)
 
     def temporary(self, kind: str) -> sql.Identifier:
         """Return the name of one of its temporary tables."""
@@ -91,7 +92,8 @@ class _Table:
 
     def statement(self, template: str, **more: sql.Composable) -> sql.Composed:
         """Return SQL in which ``t`` is the table, ``o`` an old row of it, ``n`` a new one, and ``k`` a key."""
-        shared, rows = self.shared, self.ours
+        shared = self.shared
+        rows = self.ours
         stored_key = rows.stored("t", shared.key)
         parts: dict[str, sql.Composable] = {
             kind: self.temporary(kind) for kind in ("raw", "keys", "new", "saved", "kept")
@@ -189,7 +191,8 @@ class Replacement:
         for name, table in self._tables.items():
             if only is not None and name not in only:
                 continue
-            shared, mirror = table.theirs, table.ours
+            shared = table.theirs
+            mirror = table.ours
             if not table.shared.key:
                 if digest(self._own, mirror, Range()) != digest(self._peer, shared, Range()):
                     self.add(name, None, ours=True)
@@ -303,7 +306,8 @@ class Replacement:
             if only is not None and name not in only:
                 continue
             rows = table.ours
-            old, new = row_text(rows.fields("o")), row_text(rows.fields("n"))
+            old = row_text(rows.fields("o"))
+            new = row_text(rows.fields("n"))
             same, nth = table.pairing()
             changes = table.select(
                 "SELECT CASE WHEN n.nth IS NULL THEN 'insert' ELSE 'update' END, {row_key}, {row}, "
@@ -400,7 +404,10 @@ class Replacement:
 
     def _replace_known(self, table: _Table) -> None:
         """Delete and update. A row that is deleted to be inserted again keeps its local columns."""
-        shared, rows, local, pinned = table.shared, table.ours, table.here.local, table.here.pinned
+        shared = table.shared
+        rows = table.ours
+        local = table.here.local
+        pinned = table.here.pinned
         self._own.execute(table.statement("CREATE INDEX ON {new} ({key})"))
         self._create(table, "saved", rows.select(shared.key + local))
         table.run(
@@ -450,7 +457,8 @@ class Replacement:
         :param known: those whose rows are to be replaced; else those that are added, straight to the table itself.
         :return: how many there are.
         """
-        rows, count = table.theirs, 0
+        rows = table.theirs
+        count = 0
         query = table.select(
             "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
             "AS k GROUP BY part",

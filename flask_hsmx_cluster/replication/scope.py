@@ -314,18 +314,21 @@ def condition_columns(condition: str) -> tuple[str, ...]:
 def _tokens(condition: str) -> Iterator[tuple[str, str]]:
     """Yield kind and text of each token. Two values in a row are refused: ``E'...'`` and ``date '...'`` among them."""
     condition = condition.rstrip()
-    start, before = 0, ""
+    start = 0
+    before = ""
     while start < len(condition):
         found = _TOKEN.match(condition, start)
         if found is None:
             raise ValueError(f"{condition[start : start + 20].strip()!r}")
-        kind, text = str(found.lastgroup), found[str(found.lastgroup)]
+        kind = str(found.lastgroup)
+        text = found[str(found.lastgroup)]
         if kind == "name" and text.lower() in _WORDS:
             kind = "word"
         if kind in ("name", "quoted", "literal") and before in ("name", "quoted", "literal"):
             raise ValueError(f"{text!r} where an operator was expected")
         yield kind, text
-        start, before = found.end(), kind
+        start = found.end()
+        before = kind
 
 
 def mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:

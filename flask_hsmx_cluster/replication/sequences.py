@@ -30,7 +30,8 @@ MARGIN: Final = 1000
 #: Numbers skipped if another session has locked a table.
 LEAP: Final = 100_000
 #: At most one in this many remaining numbers is skipped: if the rows show the last number, and if they do not.
-_ONE_IN_VISIBLE, _ONE_IN_HIDDEN = 1000, 50
+_ONE_IN_VISIBLE = 1000
+_ONE_IN_HIDDEN = 50
 #: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
 #: fits, and whether an index begins with it. The last field changes with the rights on either.
 _ALL: Final = rb"""
@@ -218,7 +219,8 @@ class Sequences:
     """
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
-        self._scope, self._rows = scope, _look_up(connection)
+        self._scope = scope
+        self._rows = _look_up(connection)
         self._all = list(_shared(self._rows, scope))
         self._readings: dict[tuple[int, ...] | None, _Reading] = {}
         self._report = b""

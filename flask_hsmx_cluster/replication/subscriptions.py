@@ -107,7 +107,8 @@ WHERE backend_type = 'logical replication launcher'"""
 #: Errors at one position that count as a stall. Fewer may be lost connections.
 STALL_ERRORS: Final = 3
 #: Initial and maximum back-off between resyncs that do not resolve a stall.
-BACKOFF_S, MAX_BACKOFF_S = 60.0, 900.0
+BACKOFF_S = 60.0
+MAX_BACKOFF_S = 900.0
 
 
 @dataclass(frozen=True)
@@ -597,8 +598,11 @@ class ApplyStalls:
 
     def take(self, now: float) -> frozenset[str]:
         """Return the streams that are due, and count that as an attempt."""
-        due, self._due = self._due, {}
+        due = self._due
+        self._due = {}
         for name, errors in due.items():
             at = self._positions[name]
-            at.errors, at.not_before, at.pause_s = errors, now + at.pause_s, min(2 * at.pause_s, MAX_BACKOFF_S)
+            at.errors = errors
+            at.not_before = now + at.pause_s
+            at.pause_s = min(2 * at.pause_s, MAX_BACKOFF_S)
         return frozenset(due)

@@ -108,7 +108,8 @@ def _inheriting(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     children: dict[Name, list[Name]] = {}
     for parent_schema, parent_name, schema, name in connection.execute(_INHERITANCE):
         children.setdefault((parent_schema, parent_name), []).append((schema, name))
-    known, parents = {(table.schema, table.table) for table in scope.tables}, list(scope.shared())
+    known = {(table.schema, table.table) for table in scope.tables}
+    parents = list(scope.shared())
     for parent in parents:
         for schema, name in children.get((parent.schema, parent.table), ()):
             if (schema, name) not in known:

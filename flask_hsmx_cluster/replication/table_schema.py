@@ -18,7 +18,9 @@ from .scope import MAX_COLUMNS, digest
 #: Types whose values all fit into those after them.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
 #: Limits of a layout from the peer: text length, constraints and enum labels.
-_MAX_TEXT, _MAX_CONSTRAINTS, _MAX_LABELS = 2000, 200, 2000
+_MAX_TEXT = 2000
+_MAX_CONSTRAINTS = 200
+_MAX_LABELS = 2000
 _Text = Annotated[str, printable(_MAX_TEXT)]
 
 
@@ -119,8 +121,10 @@ class _Pair:
     """One table on both gateways."""
 
     def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
-        self._active, self._passive = active, passive
-        self._a, self._p = active_name, passive_name
+        self._active = active
+        self._passive = passive
+        self._a = active_name
+        self._p = passive_name
         self._sent = {column.name: column for column in active.columns if column.travels and not column.generated}
         self._here = {column.name: column for column in passive.columns}
 
@@ -283,7 +287,8 @@ class _Pair:
 
 def fits_into(narrow: str, wide: str) -> bool:
     """Return whether a column of the second type takes every value of one of the first."""
-    (narrow, narrow_length), (wide, wide_length) = _split(narrow), _split(wide)
+    (narrow, narrow_length) = _split(narrow)
+    (wide, wide_length) = _split(wide)
     for family in _WIDER:
         if narrow in family and wide in family:
             if family.index(narrow) < family.index(wide):

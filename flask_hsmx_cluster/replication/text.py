@@ -148,7 +148,8 @@ def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWord
         )
     if not data["wants_synchronous"]:
         return _asynchronous(data, peer, facts)
-    since, slowed = data["degraded_since_s"], _slowed(data["follower"] or {}, peer)
+    since = data["degraded_since_s"]
+    slowed = _slowed(data["follower"] or {}, peer)
     if since is None:
         text = _("Writes are currently confirmed by this gateway only.")
         return DataWords("warn", f"{text}{slowed}", facts=facts)
@@ -194,7 +195,8 @@ def _asynchronous(data: dict[str, Any], peer: str, facts: tuple[tuple[str, str],
 
 
 def _passive(data: dict[str, Any], peer: str) -> DataWords:
-    facts, streams = _facts(data, peer), data.get("streams", ())
+    facts = _facts(data, peer)
+    streams = data.get("streams", ())
     following = data.get("following") or {}
     if following.get("under_way"):
         return _under_way(following, peer, facts)

@@ -14,7 +14,7 @@ from typing import Any
 
 from ..errors import ClusterError, Finding, RequestRefused
 from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
+from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from . import (
     access,
     checks,
@@ -79,12 +79,14 @@ class Replicator:
         self._sequences: Sequences | None = None
         self._promoting = threading.Lock()
         self._promoter: Connection | None = None
-        self._numbered, self._numbering = False, threading.Lock()
+        self._numbered = False
+        self._numbering = threading.Lock()
         self._given_up = False  #: writes are fenced, and no commit is still waiting
         self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
-        self._stalls, self._stalled = ApplyStalls(), False
+        self._stalls = ApplyStalls()
+        self._stalled = False
         self._read_only: list[Finding] = []  #: why the last promotion failed
         self.continuity = Continuity()
         self.commits = CommitControl(self._open)
@@ -320,7 +322,8 @@ class Replicator:
         if getattr(kept, "generation", None) != self._generation or kept.connection.closed:
             if getattr(kept, "connection", None) is not None:
                 kept.connection.close()
-            kept.connection, kept.generation = self._open(), self._generation
+            kept.connection = self._open()
+            kept.generation = self._generation
         connection: Connection = kept.connection
         return connection
 
@@ -359,7 +362,9 @@ class Replicator:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
                 raise
-            self._applied, self._given_up, self._read_only = {}, False, []
+            self._applied = {}
+            self._given_up = False
+            self._read_only = []
         return {"term": term, "lsn": fork.lsn}
 
     def is_synchronous(self, term: int) -> dict[str, Any]:
@@ -453,7 +458,8 @@ class Replicator:
 
     def tend_active(self) -> dict[str, Any]:
         """On the active gateway: complete a takeover, and publish the sequence positions."""
-        connection, setup = self.connection(), self.setup
+        connection = self.connection()
+        setup = self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
             return {}
         self._number()
@@ -465,7 +471,8 @@ class Replicator:
 
     def tend_passive(self) -> dict[str, Any]:
         """On the passive gateway: keep sequences ahead and the fork slots at the present position."""
-        connection, setup = self.connection(), self.setup
+        connection = self.connection()
+        setup = self.setup
         timelines.begin(connection)
         self._read_only = []
         if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
@@ -498,7 +505,8 @@ class Replicator:
 
     def fork(self) -> dict[str, Any]:
         """Return the positions at which our data diverged, for the peer's rejoin. Refused until we are promoted."""
-        connection, setup = self.connection(), self.setup
+        connection = self.connection()
+        setup = self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
             raise RequestRefused(
                 Sentence("The active gateway's database is not writable yet."),
@@ -525,7 +533,9 @@ class Replicator:
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self.continuity.prepare_to_follow(self.connection(), fork.get("system", ""))
         self._applied = {}  # these positions may refer to another WAL history
-        due, self._stalled = self._stalled and not self.following.state()["error"], False  # fix that error first
+        # fix that error first
+        due = self._stalled and not self.following.state()["error"]
+        self._stalled = False
         stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
         other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
         return self.following.begin(other)
@@ -587,6 +597,8 @@ def _boot_time_s() -> float:
 
 def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
     """Return the handler of each verb."""
+    parts = (replicator.migrator, replicator.quarantine, replicator.applying)
+    typed = WorkerDispatcher(*parts)
     same_name: tuple[Callable[..., dict[str, Any]], ...] = (
         replicator.stand_by,
         replicator.forget,
@@ -615,12 +627,14 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
     )
     return {
         **{method.__name__: method for method in same_name},
-        **replicator.migrator.verbs(),
         "configure": lambda setup, keep_lease: replicator.configure(config_from(setup), keep_lease),
         "condition": lambda: {"condition": replicator.continuity.condition},
         "yield": replicator.yield_data,
-        **replicator.quarantine.verbs(),
-        **replicator.applying.verbs(),
+        **{name: verb for part in parts for name, verb in getattr(part, "verbs", dict)().items()},
+        **{
+            name: lambda _name=name, **arguments: typed.dispatch(typed.read(_name, arguments)) or {}
+            for name in typed._handlers
+        },
     }
 
 
@@ -634,7 +648,8 @@ class ReplicationWorker:
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._replicator = Replicator()
         self._verbs = verbs(self._replicator)
-        self._prompt, self._patient = prompt, patient
+        self._prompt = prompt
+        self._patient = patient
         self._watching = threading.Event()
 
     def run(self) -> None:

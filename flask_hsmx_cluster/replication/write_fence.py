@@ -90,7 +90,12 @@ def throttle(connection: Connection, ms: int, until_s: float) -> None:
 
 
 # As in pg_trigger.tgtype.
-_ROW, _BEFORE, _INSERT, _DELETE, _UPDATE, _TRUNCATE = 1, 2, 4, 8, 16, 32
+_ROW = 1
+_BEFORE = 2
+_INSERT = 4
+_DELETE = 8
+_UPDATE = 16
+_TRUNCATE = 32
 
 
 @dataclass(frozen=True)
@@ -203,7 +208,8 @@ def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_T
 
     :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
     """
-    place, change = (relation.schema, relation.name), _INSERT | _UPDATE | _DELETE
+    place = (relation.schema, relation.name)
+    change = _INSERT | _UPDATE | _DELETE
     columns = tuple(sorted(shared.columns)) if shared.wanted.columns else ()
     if not rows:
         yield _Trigger(*place, TRIGGER, "guard", _BEFORE | change | _TRUNCATE, columns)
@@ -220,7 +226,8 @@ def _truncated_whole(shared: SharedTable) -> Iterator[_Trigger]:
 
     The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.
     """
-    name, function = f"{TRIGGER}_whole", "guard_whole"
+    name = f"{TRIGGER}_whole"
+    function = "guard_whole"
     yield _Trigger(shared.schema, shared.name, name, function, _BEFORE | _TRUNCATE)
     for partition in shared.partitions:
         yield _Trigger(partition.schema, partition.name, name, function, _TRUNCATE)

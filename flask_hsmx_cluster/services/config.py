@@ -20,9 +20,13 @@ STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
 #: Limits: name length, arguments of a command, argument length, declarations of each kind.
-MAX_NAME, MAX_PARTS, MAX_PART, MAX_STATED = 40, 100, 1000, 64
+MAX_NAME = 40
+MAX_PARTS = 100
+MAX_PART = 1000
+MAX_STATED = 64
 #: A time limit is within these bounds, s.
-MIN_LIMIT_S, MAX_LIMIT_S = 0.1, 60.0
+MIN_LIMIT_S = 0.1
+MAX_LIMIT_S = 60.0
 #: Most time between two health checks, s.
 MAX_INTERVAL_S = 3600.0
 #: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.

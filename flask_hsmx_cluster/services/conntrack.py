@@ -44,9 +44,11 @@ from .conntrackd_config import packet_rules as rules
 _SILENT_LOOKS = 2
 log = logging.getLogger(__name__)
 #: How long a command to conntrackd may take, and a commit, s.
-_COMMAND_S, _COMMIT_S = 5.0, 30.0
+_COMMAND_S = 5.0
+_COMMIT_S = 30.0
 #: A commit holds packets back at most so long, and services wait for it at most so long, s.
-_MAX_HELD_S, _COMMIT_WAITED_S = 2.0, 0.5
+_MAX_HELD_S = 2.0
+_COMMIT_WAITED_S = 0.5
 #: How often conntrackd is asked how many connections it has and what it has received, s.
 _LOOK_INTERVAL_S = 5.0
 #: For this long after its start, each tick asks whether the first message has arrived, s.
@@ -54,7 +56,9 @@ _FIRST_MESSAGE_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, s.
 _READY_S = 10.0
 #: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
-_FIRST_WAIT_S, _LONGEST_WAIT_S, _RAN_WELL_S = 1.0, 60.0, 60.0
+_FIRST_WAIT_S = 1.0
+_LONGEST_WAIT_S = 60.0
+_RAN_WELL_S = 60.0
 #: Failed starts raise an alarm once the back-off exceeds this, s.
 _ALARM_AFTER_S = 4.0
 _MAXIMUM = Path("/proc/sys/net/netfilter/nf_conntrack_max")
@@ -129,7 +133,8 @@ class ConnectionTracking:
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
-        self._reception, self._first_port = Reception(), ""
+        self._reception = Reception()
+        self._first_port = ""
         self._problem: ClusterError | None = None
         self._trouble = Trouble(log, "conntrackd is running again")  # operators get an alarm
         self._holding = Trouble(log, "Packets are no longer held back", logging.WARNING)
@@ -146,14 +151,17 @@ class ConnectionTracking:
             return
         self._stop()
         if not (wanted and self._setup and wanted.links == self._setup.links):
-            self._reception, self._first_port = Reception(), ""
+            self._reception = Reception()
+            self._first_port = ""
         self._setup = wanted
         self._problem = None
-        self._wait_s, self._next_start_s = _FIRST_WAIT_S, 0.0
+        self._wait_s = _FIRST_WAIT_S
+        self._next_start_s = 0.0
 
     def before_active(self) -> None:
         """Begin to commit; the addresses do not wait for it."""
-        again, self._active = self._active, True
+        again = self._active
+        self._active = True
         if again:  # a handover has failed: all connections are in this kernel
             return
         if self._running():
@@ -216,7 +224,8 @@ class ConnectionTracking:
         """Return its state (``off``, ``down``, ``running``), how many connections it knows, what arrives
         from the other gateway, and how long the last commit took, ms.
         """
-        alarms, problem = [], self._problem or ClusterError("")
+        alarms = []
+        problem = self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
             text = Sentence(
                 "conntrackd is not running (%(why)s): guests' connections will break at a failover.",
@@ -276,7 +285,9 @@ class ConnectionTracking:
         except ClusterError as error:
             self._failed(now_s, error)
         else:
-            self._started_s, self._ready, self._hung = now_s, False, False
+            self._started_s = now_s
+            self._ready = False
+            self._hung = False
             self._reception.restarted()
             self._heard_at = None
 
@@ -293,7 +304,8 @@ class ConnectionTracking:
 
     def _ended(self, now_s: float) -> None:
         assert self._process is not None and self._setup is not None
-        code, self._process = self._process.returncode, None
+        code = self._process.returncode
+        self._process = None
         if now_s - self._started_s > _RAN_WELL_S:
             self._wait_s = _FIRST_WAIT_S
         if self._silenced:
@@ -301,7 +313,8 @@ class ConnectionTracking:
             self._next_start_s = now_s + self._setup.lease_s  # it must not replicate the loss of the addresses
             return
         said = _end_of(self._setup.output).strip().splitlines()
-        self._ready, self._entries = False, {}
+        self._ready = False
+        self._entries = {}
         why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it exited with status %(code)s", code=code)
         remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output)
         self._failed(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
@@ -326,12 +339,15 @@ class ConnectionTracking:
         log.info("conntrackd receives no messages: switching to %s", port)
         self._process.kill()
         self._process.wait()
-        self._process, self._first_port = None, port
+        self._process = None
+        self._first_port = port
         self._start(now_s)
 
     def _stop(self) -> None:
-        process, self._process = self._process, None
-        self._ready, self._entries = False, {}
+        process = self._process
+        self._process = None
+        self._ready = False
+        self._entries = {}
         if process is not None:
             process.terminate()
             try:
@@ -367,7 +383,8 @@ class ConnectionTracking:
     def _resync(self) -> None:
         """After the commit, flush the caches and send all of this kernel's connections to the peer."""
         if not self._under_way():
-            self._committing, self._resync_due = None, False
+            self._committing = None
+            self._resync_due = False
             if self._running():
                 self._ask("-f", "-R", "-B")
 
@@ -400,7 +417,8 @@ class ConnectionTracking:
 
     def _look_at_arrivals(self, now_s: float) -> None:
         assert self._setup is not None
-        counters, heard = received(self._ask_or_end("-s link")), self._reception.hears
+        counters = received(self._ask_or_end("-s link"))
+        heard = self._reception.hears
         self._reception.looked(counters)
         if counters and self._reception.hears:
             self._heard_at = now_s

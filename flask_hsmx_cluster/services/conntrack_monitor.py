@@ -111,7 +111,9 @@ class ConntrackMonitor(Manager):
     """
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
-        self._cluster, self._rpc, self._shown = cluster, rpc, shown
+        self._cluster = cluster
+        self._rpc = rpc
+        self._shown = shown
         self._there = ConntrackReport()
         self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
@@ -123,7 +125,8 @@ class ConntrackMonitor(Manager):
 
     def look(self) -> str:
         """Bring the alarms up to date."""
-        found, now = self._fault(), boot_time_s()
+        found = self._fault()
+        now = boot_time_s()
         self._suspected.update([found] if found else [], now)
         lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
         self.registry.update(lasting, now)
@@ -135,7 +138,7 @@ class ConntrackMonitor(Manager):
         runs = shown.get("state") == "running"
         if (
             self._cluster.role() != "passive"
-            or self._cluster.heads() is None
+            or self._cluster.revision_state() is None
             or not (runs or conntrack_setup(self._cluster))
         ):
             return []
@@ -192,4 +195,5 @@ class ConntrackMonitor(Manager):
         return asdict(self._report())
 
     def _take(self, report: dict[str, Any]) -> None:
-        self._there, self._reported_at = ConntrackReport.parsed(report), boot_time_s()
+        self._there = ConntrackReport.parsed(report)
+        self._reported_at = boot_time_s()

@@ -68,7 +68,8 @@ class ConntrackConfig:
 
         :raises ToolFailed: a value cannot be expressed in conntrackd's syntax.
         """
-        directory, program = str(setup["directory"]), str(setup["program"])
+        directory = str(setup["directory"])
+        program = str(setup["program"])
         for path in (directory, program):
             if not _PATH.fullmatch(path):
                 raise ToolFailed(

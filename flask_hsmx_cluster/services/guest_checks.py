@@ -26,15 +26,24 @@ from ..sentence import Sentence, joined
 from .config import GuestCheck, guest_check_from
 from .subprocesses import CommandFailed, Program
 
-_DNS_PORT, _DHCP_SERVER, _DHCP_CLIENT = 53, 67, 68
+_DNS_PORT = 53
+_DHCP_SERVER = 67
+_DHCP_CLIENT = 68
 _DNS_ERRORS = {2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
 #: Type and class of a question.
-_A, _AAAA, _CHAOS_TXT = (1, 1), (28, 1), (16, 3)
+_A = (1, 1)
+_AAAA = (28, 1)
+_CHAOS_TXT = (16, 3)
 _DHCP_COOKIE = bytes((99, 130, 83, 99))
-_DHCP_ROUTER, _DHCP_TYPE, _DHCP_WANTED, _DHCP_END = 3, 53, 55, 255
+_DHCP_ROUTER = 3
+_DHCP_TYPE = 53
+_DHCP_WANTED = 55
+_DHCP_END = 255
 #: Echo requests without data. The kernel makes the checksum for IPv6 only.
-_ECHO, _ECHO_6 = bytes.fromhex("0800 b0ae 4750 0001"), bytes.fromhex("8000 0000 4750 0001")
-_ETH_P_ALL, _SO_ATTACH_FILTER = 3, 26
+_ECHO = bytes.fromhex("0800 b0ae 4750 0001")
+_ECHO_6 = bytes.fromhex("8000 0000 4750 0001")
+_ETH_P_ALL = 3
+_SO_ATTACH_FILTER = 26
 #: Classic BPF, from the IP header on. The guests' own traffic stays in the kernel.
 _TO_DHCP_CLIENTS = (
     (0x30, 0, 0, 9),
@@ -46,7 +55,8 @@ _TO_DHCP_CLIENTS = (
     (0x06, 0, 0, 0),
 )
 #: Consecutive failures that make a fault, and the retry delay after a failure, s.
-FAILURES, AGAIN_S = 3, 1.0
+FAILURES = 3
+AGAIN_S = 1.0
 #: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
 GRACE_S = 10.0
 
@@ -65,7 +75,9 @@ class NotServed(Exception):
 def portal(address: str, port: int, path: str, limit_s: float) -> None:
     """Ask for a page by HTTP. A redirect will do, because portals answer with one."""
     host = (f"[{address}]" if ":" in address else address) + ("" if port == 80 else f":{port}")
-    page, head, deadline = f"http://{host}{path}", b"", boot_time_s() + limit_s
+    page = f"http://{host}{path}"
+    head = b""
+    deadline = boot_time_s() + limit_s
     with _asking(page), socket.create_connection((address, port), limit_s) as line:
         line.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
         while len(head) < len("HTTP/1.1 200") and (more := _receive(line, deadline)):
@@ -103,7 +115,9 @@ def dns(address: str, name: str, limit_s: float) -> None:
 
 def dhcp(device: str, router: str, limit_s: float) -> None:
     """Ask for an offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
-    deadline, number, offered = boot_time_s() + limit_s, os.urandom(4), False
+    deadline = boot_time_s() + limit_s
+    number = os.urandom(4)
+    offered = False
     with (
         _asking(Sentence("DHCP on %(device)s", device=device)),
         _dhcp_listener(device) as listener,
@@ -159,7 +173,8 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
 
 def answers_ping(address: str, limit_s: float) -> bool:
     """Return whether an address answers an echo request."""
-    six, deadline = ":" in address, boot_time_s() + limit_s
+    six = ":" in address
+    deadline = boot_time_s() + limit_s
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if six else (socket.AF_INET, socket.IPPROTO_ICMP)
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as line:
         line.connect((address, 0))
@@ -202,7 +217,8 @@ def _receive(line: socket.socket, deadline: float) -> bytes:
 
 def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tuple[int, int]:
     """Return the code of a DNS server's response, and how many answers it has (RFC 1035)."""
-    deadline, number = boot_time_s() + limit_s, os.urandom(2)
+    deadline = boot_time_s() + limit_s
+    number = os.urandom(2)
     labels = b"".join(bytes([len(label)]) + label for label in name.rstrip(".").encode().split(b"."))
     with _datagrams(address) as line:
         line.connect((address, _DNS_PORT))
@@ -251,10 +267,15 @@ class ProbeState:
         try:
             probe()
         except NotServed as error:
-            self.problem, self.upstream, self.failures = error.args[0], error.upstream, self.failures + 1
+            self.problem = error.args[0]
+            self.upstream = error.upstream
+            self.failures = self.failures + 1
             self.state = "bad" if self.failures >= FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
         else:
-            self.state, self.problem, self.upstream, self.failures = "good", "", False, 0
+            self.state = "good"
+            self.problem = ""
+            self.upstream = False
+            self.failures = 0
         if self.state != "doubtful":
             self.settled_at = boot_time_s()
 
@@ -283,11 +304,14 @@ class _Asker:
         fallback: str = "",
     ) -> None:
         self.check: GuestCheck = guest_check_from(check)
-        self.active, self.address, self._own = active, address, own
+        self.active = active
+        self.address = address
+        self._own = own
         self._in_use = in_use
         self._fallback = fallback
         self._device = device if active else self.check.port
-        self.served, self.standby = ProbeState(), ProbeState()
+        self.served = ProbeState()
+        self.standby = ProbeState()
         self.ended = threading.Event()
         for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
             if address:
@@ -295,7 +319,8 @@ class _Asker:
 
     def proof(self) -> Proof | None:
         """Return the passive gateway's self-test as a proof; None if it has none, or only raises an alarm."""
-        check, standby = self.check, self.standby
+        check = self.check
+        standby = self.standby
         if self.active or not self.address or not check.has_self_test or check.moves_role is False:
             return None
         name = check.name

@@ -20,7 +20,8 @@ from .config import GuestCheck
 from .participant_config import checks_that_move, stated_by
 
 #: Findings are judged this often while something fails, and while all is well, s.
-LOOK_INTERVAL_S, IDLE_INTERVAL_S = 1.0, 5.0
+LOOK_INTERVAL_S = 1.0
+IDLE_INTERVAL_S = 5.0
 #: The passive gateway is asked this often while all is well, s; else at each look.
 ASK_INTERVAL_S = 10.0
 ASK_TIMEOUT_S = 2.0
@@ -86,7 +87,9 @@ class GuestMonitor:
     """
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
-        self._cluster, self._rpc, self._shown = cluster, rpc, shown
+        self._cluster = cluster
+        self._rpc = rpc
+        self._shown = shown
         self._checks = {check.name: check for check in stated_by(cluster).guest_checks}
         self._numbers = checks_that_move(cluster)
         self._theirs: Rows = {}
@@ -105,11 +108,14 @@ class GuestMonitor:
 
     def look(self) -> str:
         """Compare both gateways' findings, and tell the decision core what is worth a failover."""
-        now, mine = boot_time_s(), self._rows(active=True)
+        now = boot_time_s()
+        mine = self._rows(active=True)
         if not mine:
-            self._theirs, self._ask_at = {}, now + ASK_INTERVAL_S
+            self._theirs = {}
+            self._ask_at = now + ASK_INTERVAL_S
         elif (failing := bool(faults(mine, self._theirs))) or now >= self._ask_at:
-            self._theirs, self._ask_at = self._ask(failing), now + ASK_INTERVAL_S
+            self._theirs = self._ask(failing)
+            self._ask_at = now + ASK_INTERVAL_S
         found = faults(mine, self._theirs)
         self._remember(mine, found, now)
         self._worth_since = {
@@ -139,7 +145,8 @@ class GuestMonitor:
         ]
 
     def alarms(self) -> Iterator[Alarm]:
-        mine, theirs = self._rows(active=True), self._theirs
+        mine = self._rows(active=True)
+        theirs = self._theirs
         found = faults(mine, theirs)
         for name, fault in found.items():
             check = self._checks[name]
@@ -158,7 +165,8 @@ class GuestMonitor:
                 remedy,
             )
         for row in (row for row in self._shown() if row["standby"]["state"] == "bad"):
-            name, problem = row["name"], row["standby"]["problem"]
+            name = row["name"]
+            problem = row["standby"]["problem"]
             if not row["active"]:
                 text = Sentence(
                     "This gateway could not serve guests after a failover (%(name)s): %(problem)s",

@@ -53,7 +53,8 @@ class Checks:
         called = any(not check.command for check in self._checks)
         self._runner.use(self.name, tuple(setup["runner"]) if called else (), self._owner)
         self._runner.keep()
-        self._found, self._due = {}, {}
+        self._found = {}
+        self._due = {}
         if self._checks and self._thread is None:
             self._thread = threading.Thread(target=self._run, name="checks", daemon=True)
             self._thread.start()
@@ -87,7 +88,8 @@ class Checks:
 
     def _proof(self, check: Check) -> Proof:
         """Only a check that may move the role has a proof. The others may depend on the role."""
-        name, result = check.name, self._found.get(check.name)
+        name = check.name
+        result = self._found.get(check.name)
         key = f"check_{name}"
         subject = Sentence("Check %(name)s", name=name)
         if result is None:

@@ -28,7 +28,8 @@ from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
 #: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
-AGAIN_S, MAX_AGAIN_S = 5.0, 160.0
+AGAIN_S = 5.0
+MAX_AGAIN_S = 160.0
 #: The runner ends a call at its limit. Its reply may take this much longer, s.
 ANSWER_S = 0.2
 #: An app that is not loaded after this time is an alarm, s.
@@ -59,7 +60,9 @@ class Runner:
         self._socket: socket.socket | None = None
         self._number = 0
         self._waiting: dict[int, Future[str]] = {}
-        self._started_at, self._again_s, self._gone_at = float("-inf"), 0.0, 0.0
+        self._started_at = float("-inf")
+        self._again_s = 0.0
+        self._gone_at = 0.0
         self._lock = threading.Lock()  # guards the state of calls; held briefly
         self._tending = threading.Lock()  # held during start and stop; finding leftover processes is slow
         self.ready = False  #: the app is loaded
@@ -78,7 +81,8 @@ class Runner:
             if argv and (argv, f"{owner}:app") != (self._argv, self._mark):
                 self._end()
                 self._again_s = 0.0
-                self._argv, self._mark = argv, f"{owner}:app"
+                self._argv = argv
+                self._mark = f"{owner}:app"
                 end_left_behind(self._mark)
             if not self._users:
                 self._end()
@@ -120,7 +124,9 @@ class Runner:
                 environment={RUNNER_FD: str(theirs.fileno())},
             )
         with self._lock:
-            self._program, self._socket, self._waiting = program, ours, {}
+            self._program = program
+            self._socket = ours
+            self._waiting = {}
         threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
 
     def call(self, number: int, limit_s: float, context: Mapping[str, Any] | None) -> None:
@@ -134,7 +140,10 @@ class Runner:
             if self._socket is None:
                 raise AppNotLoaded(Sentence("the app is not loaded."), _SEE)
             self._number += 1
-            this, answer, waiting, program = self._number, Future[str](), self._waiting, self._program
+            this = self._number
+            answer = Future[str]()
+            waiting = self._waiting
+            program = self._program
             waiting[this] = answer
             message = {"id": this, "number": number, "limit_s": limit_s, "told": context}
             with contextlib.suppress(OSError):  # then nobody answers
@@ -160,7 +169,8 @@ class Runner:
                 with contextlib.suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RDWR)
             self._part()
-            program, self._program = self._program, None
+            program = self._program
+            self._program = None
         if program is not None:
             end([program], 0.2)
             end_left_behind(self._mark)
@@ -169,7 +179,8 @@ class Runner:
         """Mark the runner as disconnected."""
         if self.ready:
             self._gone_at = boot_time_s()
-        self.ready, self._socket = False, None
+        self.ready = False
+        self._socket = None
 
     def alarms(self) -> list[Alarm]:
         """Return the alarm if the app cannot be loaded."""
@@ -185,7 +196,8 @@ class Runner:
                 while data := ours.recv(65536):
                     with self._lock:
                         if self._socket is ours:
-                            self.ready, self._again_s = True, AGAIN_S
+                            self.ready = True
+                            self._again_s = AGAIN_S
                     _take(data, waiting)
             with self._lock:
                 if self._socket is ours:  # the runner exited unasked
@@ -204,7 +216,8 @@ def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
     """Pass a reply to its caller. A callable may have written garbage, or replied twice."""
     try:
         answer = json.loads(data)
-        asked, error = waiting.pop(answer["id"], None), str(restored(answer["error"], answer.get("sentences")))
+        asked = waiting.pop(answer["id"], None)
+        error = str(restored(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
@@ -339,7 +352,8 @@ class Hooks:
         context = {"step": step, "role": role, "reason": self._situation.reason, "term": self._situation.term}
         failed = []
         for hook in (candidate for candidate in self._hooks if candidate.step == step):
-            began, error = boot_time_s(), None
+            began = boot_time_s()
+            error = None
             try:
                 self._call_one(hook, context)
             except ClusterError as problem:

@@ -22,11 +22,13 @@ log = logging.getLogger(__name__)
 #: Period of a service's status command, s.
 STATUS_INTERVAL_S = 3.0
 #: Restart back-off of a service that has died, s: first and longest wait. It doubles.
-AGAIN_AFTER_S, MAX_AGAIN_S = 1.0, 60.0
+AGAIN_AFTER_S = 1.0
+MAX_AGAIN_S = 60.0
 #: Uptime after which earlier failures are forgotten, s.
 STEADY_S = 30.0
 #: A program in the foreground is given this long to end in a handover, and when the agent is silent, s.
-END_S, END_NOW_S = 0.4, 0.2
+END_S = 0.4
+END_NOW_S = 0.2
 
 UNKNOWN = float("-inf")
 _RETRIED = Sentence("It is retried automatically.")
@@ -65,7 +67,8 @@ class Managed:
     def turned(self, runs: bool) -> None:
         """Note that it runs now, or not."""
         if runs is not self.runs:
-            self.runs, self.since = runs, boot_time_s()
+            self.runs = runs
+            self.since = boot_time_s()
 
     def failed(self, error: ClusterError, now_s: float | None = None) -> None:
         """Record a failure, and schedule a retry with back-off."""
@@ -101,7 +104,8 @@ class Managed:
             if ran and not self.runs:
                 self.failed(CommandFailed(Sentence("it has stopped."), Sentence("See the service's log.")), now)
         if self.runs and now - self.since > STEADY_S:
-            self.failures, self.problem = 0, None
+            self.failures = 0
+            self.problem = None
 
     def inspect(self, now: float) -> None:
         """On the passive gateway: see whether a takeover could start it, when that is due."""
@@ -118,7 +122,8 @@ class Managed:
 
     def proof(self, max_age_s: float) -> Proof:
         """Return whether it is as a takeover needs it on the passive gateway."""
-        name, runs_on_both = self.service.name, self.service.runs_on == "both"
+        name = self.service.name
+        runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
         subject = Sentence("Service %(name)s", name=name)
         if self.inspected_at is None or self.looked_at == UNKNOWN:
@@ -145,7 +150,8 @@ class Managed:
             Program(self.service.refresh, self.mark).succeed(self.service.limit_s)
             self.stale = None
         except CommandFailed as error:
-            self.stale, self.refresh_at = error, boot_time_s() + AGAIN_AFTER_S
+            self.stale = error
+            self.refresh_at = boot_time_s() + AGAIN_AFTER_S
 
     def as_dict(self, wanted: bool) -> dict[str, Any]:
         service = self.service
@@ -331,12 +337,15 @@ class FirmwareServices:
         end_left_behind(*(managed.mark for managed in foreground))
         for managed in foreground:
             managed.program = None
-            managed.problem, managed.failures = None, 0
+            managed.problem = None
+            managed.failures = 0
             managed.turned(False)
         for managed, program in stopping:
             try:
                 program.succeed(managed.service.limit_s)
-                managed.problem, managed.failures, managed.asked_at = None, 0, boot_time_s()
+                managed.problem = None
+                managed.failures = 0
+                managed.asked_at = boot_time_s()
                 managed.looked_at = managed.asked_at
                 managed.turned(False)
             except ClusterError as error:
@@ -345,7 +354,9 @@ class FirmwareServices:
             raise CommandFailed(joined(failed), _RETRIED)
 
     def _alarms(self, managed: Managed) -> list[Alarm]:
-        wanted, name, problem = self._wanted(managed), managed.service.name, managed.problem
+        wanted = self._wanted(managed)
+        name = managed.service.name
+        problem = managed.problem
         if (stale := managed.stale) and managed.runs:
             text = Sentence(
                 "Service %(name)s could not be refreshed, so guests may have to log in again: %(why)s",

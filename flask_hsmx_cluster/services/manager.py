@@ -12,6 +12,7 @@ from ..agent.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager, problem_s
 from ..agent.scheduler import Periodic
 from ..agent.workers import ServicesProcess
 from ..alarms import Alarm, AlarmRegistry
+from ..core.health.status import Status, provides
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
 from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
@@ -19,6 +20,7 @@ from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence
+from . import api
 from .guest_monitor import GuestMonitor
 from .participant import Stage
 from .participant_config import (
@@ -31,7 +33,8 @@ from .participant_config import (
     stated_by,
 )
 
-SET_UP_JOB, LOOK_JOB = "services: set-up", "services: look"
+SET_UP_JOB = "services: set-up"
+LOOK_JOB = "services: look"
 SET_UP_INTERVAL_S = 2.0
 LOOK_INTERVAL_S = 1.0
 #: Replaces both periods while only a missing conntrackd could give them work, s.
@@ -47,6 +50,8 @@ MAX_TICK_AGE_S = 10.0
 class ServicesManager(WorkerManager[ServicesProcess]):
     """Configures the worker from the settings. It runs only if a participant has work."""
 
+    DORMANT_JOBS = (SET_UP_JOB, LOOK_JOB)
+
     NOT_READY = logging.INFO, "Services and hooks are not ready yet"
 
     def __init__(
@@ -58,7 +63,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         started: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__(worker, started)
-        self._cluster, self._client = cluster, client
+        self._cluster = cluster
+        self._client = client
         self._conntrack_absent = False
         self._needs_proof = False  # conntrackd alone has a proof of its own
         self._answered_at = boot_time_s()
@@ -90,7 +96,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             parts = self._parts()
             follow = bool(parts)
             self._needs_proof = bool(parts.keys() - {"conntrack", "passive_internet"})
-            self._conntrack_absent = self._cluster.heads() is not None and conntrack_is_absent(self._cluster)
+            self._conntrack_absent = self._cluster.revision_state() is not None and conntrack_is_absent(self._cluster)
             self._client.checks = checks_that_move(self._cluster)
             self._client.awaited = frozenset(
                 stage
@@ -98,7 +104,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 for stage, wanted in ((BEFORE_ACTIVE, part.before_active), (BEFORE_PASSIVE, part.before_passive))
                 if wanted
             )
-            changed, self._client.follow = follow != self._client.follow, follow
+            changed = follow != self._client.follow
+            self._client.follow = follow
             if changed and tell_loop:
                 afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
             if not follow:
@@ -106,7 +113,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             return self._set_up(parts, within_s)
 
     def _parts(self) -> dict[str, Part]:
-        if self._cluster.heads() is None:
+        if self._cluster.revision_state() is None:
             return {}  # outside of a cluster there are no roles
         found = {name: part(self._cluster) for name, part in PARTS.items()}
         return {name: part for name, part in found.items() if part is not None}
@@ -118,9 +125,10 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                     with suppress(ClusterError):
                         self._configure({**self._in_force, "participants": {}}, within_s)
                 self._worker.stop()
-            self._in_force, self._shown = None, {}
+            self._in_force = None
+            self._shown = {}
             return "nothing follows the role"
-        lease_s = self._cluster.require_heads().applied.settings.advanced.lease_s
+        lease_s = self._cluster.require_revision_state().applied.settings.advanced.lease_s
         wanted = {
             "bound_s": BOUND_LEASES * lease_s,
             "participants": {name: dict(part.setup) for name, part in parts.items()},
@@ -167,12 +175,28 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     # -- status -------------------------------------------------------------------------------------------------
 
+    def wake_condition(self) -> bool:
+        return self.needed()
+
+    def notice_leave(self) -> None:
+        self.set_up()
+
+    def declarations(self) -> Iterator[str]:
+        firmware = stated_by(self._cluster)
+        yield from (Sentence("Service %(name)s", name=service.name) for service in firmware.services)
+        yield from (Sentence("Hook %(name)s (%(step)s)", name=hook.name, step=hook.step) for hook in firmware.hooks)
+
+    def amend_status(self, status: Status) -> None:
+        status["node"]["health"] += self.health()
+
+    @provides(api.STATUS)
     def status(self) -> dict[str, Any] | None:
         """Return what the verb ``status`` shows; None where nothing follows the role, nor could."""
         if not self._client.follow and not self._conntrack_absent:
             return None
         participants = self._shown.get("participants", {})
-        firmware, hooks = participants.get("services", {}), participants.get("hooks", {})
+        firmware = participants.get("services", {})
+        hooks = participants.get("hooks", {})
         checks = participants.get("checks", {})
         return {
             **problem_status(self._problem),
@@ -197,7 +221,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def proofs(self) -> list[Proof]:
         if not self._needs_proof or self._cluster.role() != "passive":
             return []
-        shown, problem = self._shown, self._problem
+        shown = self._shown
+        problem = self._problem
         subject = Sentence("The process for services and hooks")
         if problem:
             return [Proof("services", subject, False, problem.message, boot_time_s())]

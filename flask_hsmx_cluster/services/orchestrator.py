@@ -18,7 +18,8 @@ from .participant import Commanded, Exclusive, Participant, Stage
 log = logging.getLogger(__name__)
 #: Time limits of a ``before_*`` stage, s: for all participants together, and for one. A hanging hook must not leave
 #: services running on both gateways.
-MAX_BEFORE_S, MAX_ALONE_S = 1.0, 0.5
+MAX_BEFORE_S = 1.0
+MAX_ALONE_S = 0.5
 #: One participant is waited for this long in the other stages before the next one goes on, s.
 MAX_AFTER_S = 60.0
 TICK_INTERVAL_S = 0.5
@@ -58,7 +59,8 @@ class _Lane:
 
     def await_aborts(self) -> None:
         """Wait for the stops that were begun. One that hangs is waited for only once."""
-        waited, deadline = self._aborts, boot_time_s() + MAX_AFTER_S
+        waited = self._aborts
+        deadline = boot_time_s() + MAX_AFTER_S
         for thread in waited:
             thread.join(max(0.0, deadline - boot_time_s()))
         waited.clear()  # abort() makes a new list
@@ -74,7 +76,8 @@ class Orchestrator:
 
     def __init__(self, participants: Sequence[Participant], failed: Failed, reached: Reached) -> None:
         self._lanes = [_Lane(participant) for participant in participants]
-        self._failed, self._reached = failed, reached
+        self._failed = failed
+        self._reached = reached
         self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
         #: The stage and turn that are reached or under way; None at the start, and after everything was stopped.
@@ -124,7 +127,8 @@ class Orchestrator:
                 if {self._wanted[0], self._at[0] if self._at else Stage.PASSIVE} == {Stage.PASSIVE}:
                     return False
                 # The next request counts as a change, even if it repeats the last.
-                self._wanted, self._at = (Stage.PASSIVE, 0), None
+                self._wanted = (Stage.PASSIVE, 0)
+                self._at = None
                 self._changed.notify_all()
                 stopping = [lane.abort(partial(self._stop, lane)) for lane in self._lanes]
             deadline = boot_time_s() + MAX_STOP_S
@@ -160,7 +164,8 @@ class Orchestrator:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._wanted != self._at, TICK_INTERVAL_S)
-                before, self._at = self._at, self._wanted
+                before = self._at
+                self._at = self._wanted
                 stage, turn = self._wanted
             if (stage, turn) != before:
                 self._go(before, stage, turn)

@@ -27,13 +27,14 @@ BOUND_LEASES = 0.75
 
 def links(cluster: Cluster) -> list[dict[str, str]]:
     """Return both ends of each link between the gateways; empty while there is no other gateway."""
-    settings = cluster.require_heads().applied.settings
+    settings = cluster.require_revision_state().applied.settings
     peer = settings.peer_of(cluster.node_id)
     found = []
     for kind in CABLES:
         link = settings.link(kind)  # type: ignore[arg-type]
         if link is not None and peer is not None and {cluster.node_id, peer.node_id} <= link.ends.keys():
-            own, far = link.ends[cluster.node_id], link.ends[peer.node_id]
+            own = link.ends[cluster.node_id]
+            far = link.ends[peer.node_id]
             found.append({"port": own.port, "own": str(own.address.ip), "peer": str(far.address.ip)})
     return found
 
@@ -64,10 +65,11 @@ def _directory(cluster: Cluster) -> Path:
 
 def conntrack_setup(cluster: Cluster) -> dict[str, Any] | None:
     """Return the set-up of *conntrack*; None: it is switched off or not installed, or there is no other gateway."""
-    program, cables = _conntrackd(cluster), links(cluster)
+    program = _conntrackd(cluster)
+    cables = links(cluster)
     if not program or not cables:
         return None
-    settings = cluster.require_heads().applied.settings
+    settings = cluster.require_revision_state().applied.settings
     # An MTU black hole is left out: were it only last, conntrackd would follow the other gateway back to it.
     avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
     return {
@@ -113,7 +115,7 @@ def _files(cluster: Cluster) -> Part | None:
 
 
 def _pppoe(cluster: Cluster) -> Part | None:
-    settings = cluster.require_heads().applied.settings
+    settings = cluster.require_revision_state().applied.settings
     if not settings.pppoe:
         return None
     setup = {
@@ -162,7 +164,7 @@ def _checks(cluster: Cluster) -> Part | None:
 def _guest_checks(cluster: Cluster) -> Part | None:
     if not (checks := stated_by(cluster).guest_checks):
         return None
-    settings = cluster.require_heads().applied.settings
+    settings = cluster.require_revision_state().applied.settings
     return Part({"checks": [_placed(check, settings) for check in checks]})
 
 

@@ -25,9 +25,12 @@ log = logging.getLogger(__name__)
 
 TABLE = "hsmx_passive_internet"
 #: Any other default route takes precedence. The protocol identifies ours (``ip route show proto 73``).
-METRIC, PROTOCOL = "20000", "73"
+METRIC = "20000"
+PROTOCOL = "73"
 #: Periods, s: restoring route and rules; probing the target; probing it after a failure.
-_RECONCILE_INTERVAL_S, _LOOK_INTERVAL_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
+_RECONCILE_INTERVAL_S = 10.0
+_LOOK_INTERVAL_S = 60.0
+_LOOK_AGAIN_S = 10.0
 #: Timeout of the probe, s.
 _ANSWER_S = 5.0
 
@@ -70,7 +73,9 @@ class PassiveInternetConfig:
 
 def rules(setup: PassiveInternetConfig, active: bool) -> str:
     """Return the chains of our table for a role."""
-    header, port, peer = setup.family[1], setup.port, setup.peer
+    header = setup.family[1]
+    port = setup.port
+    peer = setup.peer
     if not active:
         return f"""\
     chain no_guests {{
@@ -110,7 +115,8 @@ class PassiveInternet:
         wanted = PassiveInternetConfig.parsed(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
             self._remove(self._setup.family[0])
-        self._setup, self._seen = wanted, {}
+        self._setup = wanted
+        self._seen = {}
         self._next_reconcile_s = self._next_look_s = 0.0
         if wanted is not None:
             wanted.marker.touch()
@@ -122,7 +128,8 @@ class PassiveInternet:
     def before_active(self) -> None:
         """Stop routing through the peer."""
         with self._lock:
-            self._stopped, self._active = False, True
+            self._stopped = False
+            self._active = True
         if self._setup is not None:
             self._remove(self._setup.family[0])
 
@@ -134,13 +141,15 @@ class PassiveInternet:
 
     def after_passive(self) -> None:
         with self._lock:
-            self._stopped, self._active = False, False
+            self._stopped = False
+            self._active = False
         self._next_look_s = 0.0
         self._reconcile()
 
     def stop_now(self) -> None:
         with self._lock:
-            self._stopped, setup = True, self._setup
+            self._stopped = True
+            setup = self._setup
             if setup is not None:
                 self._remove(setup.family[0])
 

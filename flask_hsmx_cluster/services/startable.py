@@ -13,7 +13,8 @@ from ..sentence import Sentence, printable_only
 
 SYSTEMCTL = "/usr/bin/systemctl"
 #: How often the passive gateway checks this, s: while all is well, and after a failure.
-INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S = 10.0, 2.0
+INSPECT_INTERVAL_S = 10.0
+REINSPECT_INTERVAL_S = 2.0
 REMEDY = Sentence("Install or unmask it again.")
 #: The agent's sandbox shows these directories as a unit sees them.
 _VISIBLE = ("/bin/", "/opt/", "/sbin/", "/usr/")

@@ -133,7 +133,9 @@ class Program:
 
     def _close(self) -> None:
         """Keep the last line of the output after the program has ended."""
-        output, self._output = self._output, None  # only one of two waiting threads gets it
+        # only one of two waiting threads gets it
+        output = self._output
+        self._output = None
         if output is not None:
             with output:
                 output.seek(0)

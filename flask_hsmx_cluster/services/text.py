@@ -159,7 +159,8 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
 
 def _services(report: dict[str, Any]) -> Iterator[Row]:
     for service in report.get("services", ()):
-        name, since = service["name"], words.duration(service["since_s"])
+        name = service["name"]
+        since = words.duration(service["since_s"])
         if service["state"] == "failed":
             text = (
                 _("not running: %(why)s", why=service["problem"])
@@ -202,7 +203,9 @@ def _checks(report: dict[str, Any]) -> Iterator[Row]:
 
 def _guests(report: dict[str, Any]) -> Iterator[Row]:
     for check in report.get("guest_checks", ()):
-        name, served, standby = _("Check %(name)s", name=check["name"]), check["served"], check["standby"]
+        name = _("Check %(name)s", name=check["name"])
+        served = check["served"]
+        standby = check["standby"]
         if not check["address"]:
             yield Row("plain", name, _("not run: %(port)s has no virtual IP or guest network", port=check["port"]))
         elif served["state"] == "bad":

@@ -62,7 +62,8 @@ class ServicesWorker:
     """Serves the agent until it goes."""
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
+        self._prompt = prompt
+        self._patient = patient
         self._situation = Transition()
         self._orchestrator = Orchestrator(participants(self._situation), self._failed, self._reached)
         self._bound_s = BOUND_S
@@ -81,10 +82,12 @@ class ServicesWorker:
             self._heard_at = max(self._heard_at, message["at"])
             if boot_time_s() - self._heard_at < self._bound_s:
                 request = message["arguments"]
-                self._situation.reason, self._situation.term = request["reason"], request["term"]
+                self._situation.reason = request["reason"]
+                self._situation.term = request["term"]
                 self._situation.released = request["released"]
                 if request["turn"] != turn:  # each keep-alive repeats the turn
-                    turn, self._situation.at = request["turn"], message["at"]
+                    turn = request["turn"]
+                    self._situation.at = message["at"]
                 self._orchestrator.want(Stage(request["stage"]), request["turn"])
 
     def _watch(self) -> None:

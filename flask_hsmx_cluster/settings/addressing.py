@@ -31,7 +31,8 @@ def address_fault(interface: Interface) -> str:
 
     The network and broadcast addresses of point-to-point and host prefixes (/31, /32, /127, /128) are ordinary.
     """
-    address, network = interface.ip, interface.network
+    address = interface.ip
+    network = interface.network
     if address.is_unspecified:
         return Sentence("is the unspecified address")
     if address.is_loopback:

@@ -51,7 +51,9 @@ def save_entry(
     given = {key: value for key, value in options.items() if value is not None}
     if given.pop("password_stdin"):  # first: the settings may change while this waits
         given["password"] = read_password()
-    held, as_json, how = in_force(), given.pop("as_json"), _how(given.pop("confirm_within", None))
+    held = in_force()
+    as_json = given.pop("as_json")
+    how = _how(given.pop("confirm_within", None))
     row = read((defaults or entries.named(held["settings"], given["name"])) | given, held["settings"])
     save(held, entries.saved(held["settings"], row, new=defaults is not None), as_json, **how)
 
@@ -60,7 +62,8 @@ def list_entries(
     entries: fields.NamedEntries, json_key: str, line: Callable[[Json, Json | None], str], empty: str, as_json: bool
 ) -> None:
     """Print the entries. ``line`` formats an entry with its state on this gateway."""
-    rows, states = entries.rows(in_force()["settings"]), entries.by_name(call("status"))
+    rows = entries.rows(in_force()["settings"])
+    states = entries.by_name(call("status"))
     if as_json:
         print_json({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]})
     else:
@@ -231,7 +234,8 @@ def apply_edit(wanted: Json, edit: str) -> None:
     :raises ChecksFailed: the key does not exist, or the value does not fit it.
     """
     key, equals, value = edit.partition("=")
-    key, value = key.strip(), value.strip()
+    key = key.strip()
+    value = value.strip()
     group, _dot, part = key.partition(".")
     try:
         if not equals:

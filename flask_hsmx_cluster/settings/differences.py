@@ -38,7 +38,8 @@ def lines(settings: Json) -> dict[str, str]:
 
 def compare(before: Json, after: Json) -> list[Line]:
     """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
-    left, right = lines(before), lines(after)
+    left = lines(before)
+    right = lines(after)
     aliases = [line for line in _paired(_aliases(before), _aliases(after)) if line.before != line.after]
     return [*_paired(left, right), *aliases, *_changed_paths(before, after)]
 
@@ -79,7 +80,8 @@ def moves(before: Json, after: Json, first: str = "") -> dict[str, str]:
 
     :param first: an address that is listed however many go.
     """
-    former, coming = _reachable(before), _reachable(after)
+    former = _reachable(before)
+    coming = _reachable(after)
     places = set(coming.values())
     # An own address that the settings no longer state stays on its interface.
     gone = [
@@ -157,7 +159,8 @@ def _reachable(settings: Json) -> dict[str, _Place]:
 
 def _successor(address: str, place: _Place, former: dict[str, _Place], coming: dict[str, _Place]) -> str:
     def fitness(other: str) -> tuple[bool, ...]:
-        there, replaces = coming[other], other not in former and coming[other].kind == place.kind
+        there = coming[other]
+        replaces = other not in former and coming[other].kind == place.kind
         return (
             there.node in ("", place.node),
             (":" in other) == (":" in address),
@@ -276,8 +279,10 @@ def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
 
 
 def _advanced(settings: Json) -> Iterator[tuple[str, str]]:
-    advanced, none = settings["advanced"], Sentence("none")
-    wait_s, preferred = advanced.get("stale_wait_s", STALE_WAIT_S[1]), advanced.get("preferred")
+    advanced = settings["advanced"]
+    none = Sentence("none")
+    wait_s = advanced.get("stale_wait_s", STALE_WAIT_S[1])
+    preferred = advanced.get("preferred")
     yield Sentence("Heartbeat interval"), f"{advanced['heartbeat_ms']} ms"
     yield Sentence("Failed probes before failover"), str(advanced["ping_pongs"])
     yield Sentence("Address lease"), f"{advanced['lease_s']} s"

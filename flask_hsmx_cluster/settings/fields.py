@@ -60,7 +60,8 @@ def reference(text: str) -> Address:
 
 def network(text: str) -> AnyNetwork:
     """Read a network, such as ``10.77.0.0/16``."""
-    why, example = "", "10.77.0.0/16"
+    why = ""
+    example = "10.77.0.0/16"
     try:
         written = _parse_on_port("", text)
     except ValueError as error:
@@ -128,7 +129,8 @@ def peer(text: str) -> str:
     elif text.count(":") == 1:
         host, _colon, port = text.partition(":")
     else:
-        host, port = text, ""
+        host = text
+        port = ""
     address = reference(host)
     if not port and not text.endswith(":"):
         return f"[{address}]" if address.version == 6 else str(address)
@@ -181,7 +183,8 @@ class NamedEntries:
         :raises ChecksFailed: a new entry's name is in use, or the list is full.
         :raises RequestRefused: the entry to replace does not exist.
         """
-        rows, name = self.by_name(settings), row["name"]
+        rows = self.by_name(settings)
+        name = row["name"]
         if not new:
             self.named(settings, name)
         elif name in rows:

@@ -161,7 +161,8 @@ def port(text: str, known: Collection[str] = ()) -> str:
 
 def port_of(written: ParsedAddress, beside: str, known: Collection[str] = ()) -> str:
     """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
-    own, other = port(written.port, known), port(beside, known)
+    own = port(written.port, known)
+    other = port(beside, known)
     if own and other and own.lower() != other.lower():
         raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=own, other=other[:40]))
     return other or own
@@ -209,7 +210,8 @@ def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[i
             raise ValueError(
                 _("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.", one=before, other=length)
             )
-        before, at = length, found.end()
+        before = length
+        at = found.end()
     return before, at
 
 

@@ -59,7 +59,8 @@ def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> Non
     :param ports: returns the names of this gateway's ports; it is asked only about a name with capitals.
     :raises ChecksFailed: names the field that is not understood.
     """
-    known, where = cache(ports), ""
+    known = cache(ports)
+    where = ""
     try:
         if isinstance(settings := body.get("settings"), dict) and isinstance(settings.get("aliases"), list):
             where = "aliases"
@@ -116,7 +117,8 @@ def _without_ranges(aliases: list[Any]) -> Iterator[Any]:
 
 
 def _normalise_address(entry: dict[str, Any], *, needs_prefix: bool) -> None:
-    written, beside = parsing.single(entry["address"]), entry.get("port", "")
+    written = parsing.single(entry["address"])
+    beside = entry.get("port", "")
     entry["address"] = str(fields.with_prefix(written) if needs_prefix else fields.hosts(written)[0])
     if written.port and isinstance(beside, str):
         entry["port"] = parsing.port_of(written, beside)

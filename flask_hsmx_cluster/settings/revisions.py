@@ -1,6 +1,6 @@
 """Settings revisions: how two gateways converge on the same settings, even after a disconnection.
 
-Pure logic. A gateway's :class:`Heads` are what it keeps on disk; each function returns the next heads, to be
+Pure logic. A gateway's :class:`RevisionState` are what it keeps on disk; each function returns the next heads, to be
 stored in one transaction before anything depends on them. So a crash between any two steps leaves a state from
 which the next exchange goes on.
 
@@ -23,8 +23,8 @@ from enum import Enum
 from functools import cached_property
 from typing import Annotated, Any
 
+from ..core.settings.keys import Key
 from ..errors import ClusterError
-from ..heartbeat.topology import Key
 from ..sentence import Sentence
 from ..values import REQUIRED, Constraint, Json, Text, between, read
 from .model import Settings
@@ -109,7 +109,7 @@ class Revision:
 
 
 @dataclass(frozen=True)
-class Heads:
+class RevisionState:
     """One gateway's current revisions.
 
     :param applied: the revision in force.
@@ -189,13 +189,13 @@ class OfferVerdict(Enum):
     """Both were edited: the active gateway's is in force here now, ours is kept beside it."""
 
 
-def offer(heads: Heads) -> Offer:
+def offer(revision_state: RevisionState) -> Offer:
     """Return the offer for the peer."""
-    return Offer(heads.applied, heads.lineage, heads.conflict)
+    return Offer(revision_state.applied, revision_state.lineage, revision_state.conflict)
 
 
 def draft(
-    heads: Heads | None,
+    revision_state: RevisionState | None,
     settings: Settings,
     author: str,
     author_name: str,
@@ -208,11 +208,11 @@ def draft(
     :param overrules: the conflicting revision, when this one ends the conflict.
     """
     number = 0
-    if heads is not None:
-        number = max(heads.applied.number, overrules.number if overrules else 0)
+    if revision_state is not None:
+        number = max(revision_state.applied.number, overrules.number if overrules else 0)
     return Revision(
         number=number + 1,
-        parent=heads.applied.digest if heads else "",
+        parent=revision_state.applied.digest if revision_state else "",
         merged=overrules.digest if overrules else "",
         author=author,
         author_name=author_name,
@@ -221,129 +221,138 @@ def draft(
     ).signed(key)
 
 
-def prepare(heads: Heads, revision: Revision) -> Heads:
+def prepare(revision_state: RevisionState, revision: Revision) -> RevisionState:
     """Accept a revision that may be applied next. Repeating it changes nothing; an author's later one replaces
     its earlier one.
 
     :raises RevisionRefused: the other author has one prepared (``busy``), it was not edited from the one in force
         (``diverged``), or there is a conflict that it does not end (``conflict``).
     """
-    if heads.applied == revision or heads.prepared == revision:
-        return heads
-    if heads.prepared is not None and heads.prepared.author != revision.author:
+    if revision_state.applied == revision or revision_state.prepared == revision:
+        return revision_state
+    if revision_state.prepared is not None and revision_state.prepared.author != revision.author:
         raise RevisionRefused(
             "busy",
             Sentence("The settings are being changed on the other gateway right now."),
             Sentence("Reload the settings, and repeat the change."),
         )
     parents = {revision.parent, revision.merged}
-    if heads.applied.digest not in parents:
+    if revision_state.applied.digest not in parents:
         raise RevisionRefused(
             "diverged",
             Sentence("The settings were changed on the other gateway meanwhile."),
             Sentence("Reload the settings, and repeat the change."),
         )
-    if heads.conflict is not None and heads.conflict.digest not in parents:
+    if revision_state.conflict is not None and revision_state.conflict.digest not in parents:
         raise RevisionRefused(
             "conflict",
             Sentence("Both gateways were edited, and their settings conflict."),
             Sentence("First choose which settings to keep."),
         )
-    return replace(heads, prepared=revision)
+    return replace(revision_state, prepared=revision)
 
 
-def apply(heads: Heads, digest: str) -> Heads:
+def apply(revision_state: RevisionState, digest: str) -> RevisionState:
     """Put the prepared revision in force. Repeating it changes nothing.
 
     :raises RevisionRefused: it is not the one prepared (``unknown``).
     """
-    if heads.applied.digest == digest:
-        return heads
-    revision = heads.prepared
+    if revision_state.applied.digest == digest:
+        return revision_state
+    revision = revision_state.prepared
     if revision is None or revision.digest != digest:
         raise RevisionRefused("unknown", Sentence("The other gateway has not prepared this settings revision."))
     parents = [parent for parent in (revision.parent, revision.merged) if parent]
-    lineage = (*parents, *(older for older in heads.lineage if older not in parents))
-    there = _one_of(heads.peer_digest, heads.applied, heads.there)
-    return Heads(revision, lineage[:MAX_LINEAGE], peer_digest=heads.peer_digest, there=there)
+    lineage = (*parents, *(older for older in revision_state.lineage if older not in parents))
+    there = _one_of(revision_state.peer_digest, revision_state.applied, revision_state.there)
+    return RevisionState(revision, lineage[:MAX_LINEAGE], peer_digest=revision_state.peer_digest, there=there)
 
 
-def abort(heads: Heads, digest: str) -> Heads:
+def abort(revision_state: RevisionState, digest: str) -> RevisionState:
     """Drop the prepared revision, if it is this one."""
-    if heads.prepared is not None and heads.prepared.digest == digest:
-        return replace(heads, prepared=None)
-    return heads
+    if revision_state.prepared is not None and revision_state.prepared.digest == digest:
+        return replace(revision_state, prepared=None)
+    return revision_state
 
 
-def drop_prepared(heads: Heads, author: str = "") -> Heads:
+def drop_prepared(revision_state: RevisionState, author: str = "") -> RevisionState:
     """Drop the prepared revision; with ``author``, only if that node prepared it.
 
     Safe at any time: its author applies first, so if it is in force anywhere, :func:`merge` will bring it.
     """
-    if heads.prepared is not None and author in ("", heads.prepared.author):
-        return replace(heads, prepared=None)
-    return heads
+    if revision_state.prepared is not None and author in ("", revision_state.prepared.author):
+        return replace(revision_state, prepared=None)
+    return revision_state
 
 
-def confirmed(heads: Heads, digest: str) -> Heads:
+def confirmed(revision_state: RevisionState, digest: str) -> RevisionState:
     """Record the peer's applied revision."""
-    if heads.peer_digest == digest:
-        return heads
-    return replace(heads, peer_digest=digest, there=_one_of(digest, heads.there, heads.conflict))
+    if revision_state.peer_digest == digest:
+        return revision_state
+    return replace(
+        revision_state, peer_digest=digest, there=_one_of(digest, revision_state.there, revision_state.conflict)
+    )
 
 
-def merge(heads: Heads, theirs: Offer, leading: bool | None) -> tuple[Heads, OfferVerdict]:
+def merge(revision_state: RevisionState, theirs: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
     """Bring this gateway's heads together with the other's.
 
     :param leading: True if this gateway is the active one, False if the other is, None if that is not clear: then
         each keeps its own in force and both show the conflict.
     """
-    same = theirs.applied.digest == heads.applied.digest
-    heads = replace(heads, peer_digest=theirs.applied.digest, there=None if same else theirs.applied)
+    same = theirs.applied.digest == revision_state.applied.digest
+    revision_state = replace(revision_state, peer_digest=theirs.applied.digest, there=None if same else theirs.applied)
     if same:
-        return replace(heads, conflict=_open_conflict(heads, theirs)), OfferVerdict.SAME
-    if heads.applied.digest in theirs.lineage:
-        adopted = replace(_adopt(heads, theirs), conflict=heads.conflict)
+        return replace(revision_state, conflict=_open_conflict(revision_state, theirs)), OfferVerdict.SAME
+    if revision_state.applied.digest in theirs.lineage:
+        adopted = replace(_adopt(revision_state, theirs), conflict=revision_state.conflict)
         return replace(adopted, conflict=_open_conflict(adopted, theirs)), OfferVerdict.ADOPTED
-    if theirs.applied.digest in heads.lineage:
-        return heads, OfferVerdict.AHEAD
+    if theirs.applied.digest in revision_state.lineage:
+        return revision_state, OfferVerdict.AHEAD
     if leading is False:
-        return replace(_adopt(heads, theirs), conflict=heads.applied), OfferVerdict.YIELDED
-    return replace(heads, prepared=None, conflict=theirs.applied), OfferVerdict.KEPT
+        return replace(_adopt(revision_state, theirs), conflict=revision_state.applied), OfferVerdict.YIELDED
+    return replace(revision_state, prepared=None, conflict=theirs.applied), OfferVerdict.KEPT
 
 
-def _adopt(heads: Heads, theirs: Offer) -> Heads:
-    return Heads(theirs.applied, theirs.lineage, peer_digest=heads.peer_digest)
+def _adopt(revision_state: RevisionState, theirs: Offer) -> RevisionState:
+    return RevisionState(theirs.applied, theirs.lineage, peer_digest=revision_state.peer_digest)
 
 
 def _one_of(digest: str, *known: Revision | None) -> Revision | None:
     return next((revision for revision in known if revision is not None and revision.digest == digest), None)
 
 
-def _open_conflict(heads: Heads, theirs: Offer) -> Revision | None:
+def _open_conflict(revision_state: RevisionState, theirs: Offer) -> Revision | None:
     """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
 
     One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
     """
-    known = (heads.conflict, theirs.conflict)
-    still = [revision for revision in known if revision is not None and not heads.knows(revision.digest)]
+    known = (revision_state.conflict, theirs.conflict)
+    still = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
     return max(still, key=lambda revision: (revision.number, revision.digest), default=None)
 
 
-def chosen(heads: Heads, keep: str, node_id: str) -> Settings:
+def chosen(revision_state: RevisionState, keep: str, node_id: str) -> Settings:
     """Return the settings to keep.
 
     :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for what was entered on the other.
     :raises RevisionRefused: there is no conflict (``conflict``).
     """
-    if heads.conflict is None:
+    if revision_state.conflict is None:
         raise RevisionRefused("conflict", Sentence("There is nothing to choose: both gateways have the same settings."))
-    return (heads.conflict if conflict_is_mine(heads, node_id) == (keep == "mine") else heads.applied).settings
+    return (
+        revision_state.conflict
+        if conflict_is_mine(revision_state, node_id) == (keep == "mine")
+        else revision_state.applied
+    ).settings
 
 
-def conflict_is_mine(heads: Heads, node_id: str) -> bool:
+def conflict_is_mine(revision_state: RevisionState, node_id: str) -> bool:
     """Whether ``mine`` means the conflicting revision. False if both revisions have the same author."""
-    return heads.conflict is not None and heads.conflict.author == node_id != heads.applied.author
+    return (
+        revision_state.conflict is not None
+        and revision_state.conflict.author == node_id != revision_state.applied.author
+    )
 
 
 def _signature(key: Key, digest: str) -> bytes:

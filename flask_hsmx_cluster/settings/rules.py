@@ -238,7 +238,8 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
     if len(link.ends) != 2:
         return
     (_, first), (node_id, other) = link.ends.items()
-    name, field = LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
+    name = LINK_NAMES[link.kind]
+    field = f"links.{link.kind}.{node_id}.address"
     if first.address.version != other.address.version:
         yield Finding(
             "link_family",
@@ -275,7 +276,8 @@ def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]
     for link in settings.links:
         for node_id, end in link.ends.items():
             if node_id in known and PORT_NAME.fullmatch(end.port):
-                where, name = f"links.{link.kind}.{node_id}", names.get(node_id, Sentence("The gateway"))
+                where = f"links.{link.kind}.{node_id}"
+                name = names.get(node_id, Sentence("The gateway"))
                 yield from _check_end_port(known[node_id], name, end, where)
 
 
@@ -316,7 +318,8 @@ def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: s
 def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
     for link, other in combinations(settings.links, 2):
         for node_id in link.ends.keys() & other.ends.keys():
-            first, second = link.ends[node_id], other.ends[node_id]
+            first = link.ends[node_id]
+            second = other.ends[node_id]
             names = {"link": LINK_NAMES[link.kind], "other": LINK_NAMES[other.kind]}
             where = f"links.{other.kind}.{node_id}"
             if first.port == second.port:

@@ -13,7 +13,7 @@ from uuid import uuid4
 from .. import user
 from ..agent.cluster import Cluster
 from ..agent.store.revision_log import Origin
-from ..agent.store.store import PeerFacts
+from ..agent.store.store import PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat import topology
 from ..interfaces.own_addresses import check_new
@@ -22,14 +22,14 @@ from ..networks.config import Alias, Network
 from ..networks.rules import entries
 from ..notify.rules import check_peer
 from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC
+from ..peer.rpc import PeerRPC, routes_between
 from ..preflight import address_conflicts, checks
 from ..sentence import Sentence
 from . import revisions, rules
 from .addressing import own_addresses
 from .differences import as_they_are
 from .model import Settings, from_dict, to_dict
-from .revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
+from .revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
 
 log = logging.getLogger(__name__)
 #: A change waits for the peer at most this long, s; building frames there takes most of it.
@@ -45,21 +45,13 @@ Ports = Mapping[str, Sequence[Mapping[str, Any]]]
 
 
 class SettingsSync:
-    """Changes settings on both gateways, and brings them together after an absence.
+    """Changes settings on both gateways, and brings them together after an absence."""
 
-    :param check_data: checks that the databases are reachable over changed links. It takes the routes by kind of link,
-        and the peer's name.
-    """
-
-    def __init__(
-        self,
-        cluster: Cluster,
-        rpc: PeerRPC,
-        check_data: Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]] = lambda _routes, _peer: iter(()),
-    ) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC) -> None:
         self._cluster = cluster
         self._rpc = rpc
-        self._check_data = check_data
+        #: Each checks what must be reachable over changed links. It takes their routes by kind, and the peer's name.
+        self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
         self._peer_differs = False
@@ -87,31 +79,38 @@ class SettingsSync:
         :param drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
         """
         with self._cluster.change():
-            heads = self._cluster.require_heads()
-            present = heads.applied.settings
-            ports = self.demand_valid(heads, settings, base_revision)
+            revision_state = self._cluster.require_revision_state()
+            present = revision_state.applied.settings
+            ports = self.demand_valid(revision_state, settings, base_revision)
             if settings == present:
-                return {"revision": heads.applied.number, "delivered": not self.pending(heads), "unprobed": 0}
+                return {
+                    "revision": revision_state.applied.number,
+                    "delivered": not self.pending(revision_state),
+                    "unprobed": 0,
+                }
             left = address_conflicts.unprobed(_new_entries(settings, present))
-            revision = self._draft(heads, settings)
+            revision = self._draft(revision_state, settings)
             if drafted:
                 drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
             return {**self._change_to(revision), "unprobed": left}
 
-    def demand_valid(self, heads: Heads, settings: Settings, base_revision: int, probe: bool = True) -> Ports:
+    def demand_valid(
+        self, revision_state: RevisionState, settings: Settings, base_revision: int, probe: bool = True
+    ) -> Ports:
         """Raise unless the settings can follow those in force. Return the ports that they were checked against.
 
         :param probe: also ask the peer, and try new addresses and links.
         """
-        present = heads.applied.settings
-        if heads.applied.number != base_revision:
+        present = revision_state.applied.settings
+        if revision_state.applied.number != base_revision:
             raise RequestRefused(
                 Sentence(
-                    "The settings were changed meanwhile: revision %(number)s is in force.", number=heads.applied.number
+                    "The settings were changed meanwhile: revision %(number)s is in force.",
+                    number=revision_state.applied.number,
                 ),
                 Sentence("Reload the settings, and repeat the change."),
             )
-        if heads.conflict is not None:
+        if revision_state.conflict is not None:
             raise RequestRefused(
                 Sentence("Both gateways were edited while they could not reach each other."),
                 Sentence(
@@ -140,15 +139,15 @@ class SettingsSync:
         """
         cluster = self._cluster
         with cluster.change():
-            if not alone and cluster.require_heads().applied.digest == revision.parent:
+            if not alone and cluster.require_revision_state().applied.digest == revision.parent:
                 with suppress(ClusterError):
                     self._change_to(revision)
             with cluster.state_lock:
-                heads = self._without_stale(cluster.require_heads())
+                revision_state = self._without_stale(cluster.require_revision_state())
                 # The peer may be saving a later revision at this moment, which ends the trial.
-                if heads.applied.digest == revision.parent and heads.prepared in (None, revision):
-                    reverted = revisions.apply(replace(heads, prepared=revision), revision.digest)
-                    cluster.put_in_force(replace(reverted, conflict=heads.conflict))
+                if revision_state.applied.digest == revision.parent and revision_state.prepared in (None, revision):
+                    reverted = revisions.apply(replace(revision_state, prepared=revision), revision.digest)
+                    cluster.apply_settings(replace(reverted, conflict=revision_state.conflict))
 
     def resolve(self, keep: str) -> dict[str, Any]:
         """End a conflict.
@@ -156,19 +155,21 @@ class SettingsSync:
         :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for the other's.
         """
         with self._cluster.change():
-            heads = self._cluster.require_heads()
-            settings = revisions.chosen(heads, keep, self._cluster.node_id)
-            self._check(settings, heads.applied.settings)
-            return self._change_to(self._draft(heads, settings, overrules=heads.conflict))
+            revision_state = self._cluster.require_revision_state()
+            settings = revisions.chosen(revision_state, keep, self._cluster.node_id)
+            self._check(settings, revision_state.applied.settings)
+            return self._change_to(self._draft(revision_state, settings, overrules=revision_state.conflict))
 
-    def pending(self, heads: Heads) -> bool:
+    def pending(self, revision_state: RevisionState) -> bool:
         """Whether the peer has yet to take over the settings in force here."""
-        return self._cluster.has_peer(heads) and heads.pending
+        return self._cluster.has_peer(revision_state) and revision_state.pending
 
-    def _draft(self, heads: Heads, settings: Settings, overrules: Revision | None = None) -> Revision:
+    def _draft(self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None) -> Revision:
         cluster = self._cluster
         name = cluster.config.node_name
-        return revisions.draft(heads, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules)
+        return revisions.draft(
+            revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
+        )
 
     def _check(self, settings: Settings, present: Settings, probe: bool = True) -> Ports:
         """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
@@ -201,16 +202,15 @@ class SettingsSync:
 
     def _let_in(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
-        if self._cluster.table.wanted:
-            self._cluster.table.expect(addresses)
-            self._cluster.keep_table()
+        for listener in self._cluster.address_listeners:
+            listener.expect_addresses(addresses)
 
     def _try_out(
         self,
         settings: Settings,
         present: Settings,
         ports: Ports,
-        peer: PeerFacts | None,
+        peer: PeerInfo | None,
     ) -> Iterator[Finding]:
         """Probe new ports, links and addresses.
 
@@ -220,8 +220,8 @@ class SettingsSync:
         own = self._cluster.node_id
         yield from address_conflicts.check_new_ports(settings, present, ports)
         if peer is not None:
-            former = checks.routes_between(present, own, peer.node_id)
-            routes = checks.routes_between(settings, own, peer.node_id)
+            former = routes_between(present, own, peer.node_id)
+            routes = routes_between(settings, own, peer.node_id)
             there = {
                 str(address.ip) for of_node in ports.values() for port in of_node for address in own_addresses(port)
             }
@@ -232,7 +232,8 @@ class SettingsSync:
                 if former.get(kind) != route and {route.local, route.remote} <= there
             }
             yield from checks.check_http(changed, peer)
-            yield from self._check_data(changed, peer.name)
+            for check in self.link_checks:
+                yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
         new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
         macs = {str(port["mac"]) for found in ports.values() for port in found}
@@ -247,19 +248,20 @@ class SettingsSync:
             return {place: [mac for mac in answered if mac not in macs] for place, answered in found.items()}
 
         yield from address_conflicts.check_virtual_ips(new, probe)
-        other = self._cluster.require_heads().there
+        other = self._cluster.require_revision_state().there
         yield from check_new(settings, present, other.settings if other else present, ports, probe)
         yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
 
     def _change_to(self, revision: Revision) -> dict[str, Any]:
-        cluster, digest = self._cluster, revision.digest
+        cluster = self._cluster
+        digest = revision.digest
         with cluster.state_lock:
-            heads = self._without_stale(cluster.require_heads())
-            cluster.store.save_heads(revisions.prepare(heads, revision))
+            revision_state = self._without_stale(cluster.require_revision_state())
+            cluster.store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
-            reached = cluster.has_peer(heads) and self._prepare_on_peer(revision)
+            reached = cluster.has_peer(revision_state) and self._prepare_on_peer(revision)
             with cluster.state_lock:
-                cluster.put_in_force(revisions.apply(cluster.require_heads(), digest))
+                cluster.apply_settings(revisions.apply(cluster.require_revision_state(), digest))
         except BaseException:
             self._abort(digest)
             raise
@@ -272,7 +274,7 @@ class SettingsSync:
                 author_name=revision.author_name,
             ),
         )
-        delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(heads)
+        delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(revision_state)
         return {"revision": revision.number, "delivered": delivered}
 
     def _prepare_on_peer(self, revision: Revision) -> bool:
@@ -296,27 +298,27 @@ class SettingsSync:
             )
             return False
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            self._cluster.store.save_heads(revisions.confirmed(heads, digest))
+            revision_state = self._cluster.require_revision_state()
+            self._cluster.store.save_revision_state(revisions.confirmed(revision_state, digest))
         return True
 
     def _abort(self, digest: str) -> None:
         with self._cluster.state_lock:
-            heads = self._cluster.heads()
-            if heads is None:
+            revision_state = self._cluster.revision_state()
+            if revision_state is None:
                 return
-            self._cluster.store.save_heads(revisions.abort(heads, digest))
-            if not self._cluster.has_peer(heads):
+            self._cluster.store.save_revision_state(revisions.abort(revision_state, digest))
+            if not self._cluster.has_peer(revision_state):
                 return
         try:
             self._rpc.ask("abort", timeout_s=2.0, digest=digest)
         except ClusterError as error:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
-    def _without_stale(self, heads: Heads) -> Heads:
+    def _without_stale(self, revision_state: RevisionState) -> RevisionState:
         """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
-        return revisions.drop_prepared(heads) if stale else heads
+        return revisions.drop_prepared(revision_state) if stale else revision_state
 
     # -- answering --------------------------------------------------------------------------------------------
 
@@ -329,9 +331,9 @@ class SettingsSync:
                 "malformed", Sentence("A new settings revision must come from the gateway that made it.")
             )
         with cluster.state_lock:
-            prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
+            prepared = revisions.prepare(self._without_stale(cluster.require_revision_state()), revision)
             self._check_here(revision.settings)
-            cluster.store.save_heads(prepared)
+            cluster.store.save_revision_state(prepared)
             self._let_in([])
             self._prepared_at = boot_time_s()
         cluster.heartbeat.expect_settings()
@@ -341,19 +343,19 @@ class SettingsSync:
         cluster = self._cluster
         digest = str(arguments.get("digest"))
         with cluster.state_lock:
-            heads = cluster.require_heads()
-            applied = revisions.confirmed(revisions.apply(heads, digest), digest)
-            if applied.applied is heads.applied:
-                cluster.store.save_heads(applied)
+            revision_state = cluster.require_revision_state()
+            applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
+            if applied.applied is revision_state.applied:
+                cluster.store.save_revision_state(applied)
                 return {"applied": True}
-            cluster.put_in_force(applied)
+            cluster.apply_settings(applied)
         self._note_arrival(applied.applied)
         return {"applied": True}
 
     def _on_abort(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            self._cluster.store.save_heads(revisions.abort(heads, str(arguments.get("digest"))))
+            revision_state = self._cluster.require_revision_state()
+            self._cluster.store.save_revision_state(revisions.abort(revision_state, str(arguments.get("digest"))))
         return {"aborted": True}
 
     def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -369,10 +371,10 @@ class SettingsSync:
 
         :param digest: hex, may be cut short.
         """
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             return
-        mine = heads.applied
+        mine = revision_state.applied
         self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
 
     def deliver(self) -> str:
@@ -388,8 +390,10 @@ class SettingsSync:
 
     def _note_failure(self, error: ClusterError) -> None:
         """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
-        heads, peer, now = self._cluster.heads(), self._cluster.heartbeat.snapshot()["peer"], boot_time_s()
-        lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
+        revision_state = self._cluster.revision_state()
+        peer = self._cluster.heartbeat.snapshot()["peer"]
+        now = boot_time_s()
+        lack = self._lack(revision_state, peer) if revision_state and peer and not self.unfit else None
         if lack is None:
             self.undelivered = self._failing_since = None
             return
@@ -401,9 +405,11 @@ class SettingsSync:
             ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy) if lasts else None
         )
 
-    def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
+    def _lack(self, revision_state: RevisionState, peer: Mapping[str, Any]) -> tuple[str, float] | None:
         """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
-        mine, theirs, heard = heads.applied.number, peer["revision"], peer["role"] != "unknown"
+        mine = revision_state.applied.number
+        theirs = peer["revision"]
+        heard = peer["role"] != "unknown"
         if theirs > mine or (heard and theirs < mine):
             name = self._cluster.config.node_name if theirs > mine else peer["name"]
             old, new = sorted((mine, theirs))
@@ -413,46 +419,53 @@ class SettingsSync:
                 name=name,
                 old=old,
             ), UNDELIVERED_S
-        if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
+        if heard and revision_state.pending:  # both were edited; or it has fetched them, and says so at its next turn
             return Sentence(
                 "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=mine
             ), 3 * SYNC_INTERVAL_S
         return None
 
     def _deliver(self) -> str:
-        heads = self._cluster.heads()
-        if heads is None or not self._cluster.has_peer(heads):
+        revision_state = self._cluster.revision_state()
+        if revision_state is None or not self._cluster.has_peer(revision_state):
             self.unfit = None
             return "no other gateway"
         if self._cluster.replaced:
             self.unfit = None
             return "this gateway was replaced"
         now = boot_time_s()
-        if self._cluster.heartbeat.peer_revision() not in (None, heads.applied.number):
+        if self._cluster.heartbeat.peer_revision() not in (None, revision_state.applied.number):
             self._peer_differs = True
-        if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
+        if not (revision_state.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"
         try:
             answer = self._rpc.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
             verdict = self._merge(answer)
         except Replaced:
-            self._cluster.step_aside()
+            self._cluster.withdraw()
             return "this gateway was replaced"
         except ClusterError as error:
             if not isinstance(error, PeerUnavailable):
                 self.unfit = error if isinstance(error, ChecksFailed) else None
             raise
-        self._synced_at, self._peer_differs, self.unfit = now, False, None
+        self._synced_at = now
+        self._peer_differs = False
+        self.unfit = None
         return verdict.value
 
     def _offer(self) -> dict[str, Any]:
-        cluster, heads = self._cluster, self._cluster.require_heads()
-        origin = vars(cluster.store.origin(heads.applied.digest))
-        return {"offer": revisions.offer(heads).to_dict(), "role": cluster.role(), "origin": origin}
+        cluster = self._cluster
+        revision_state = self._cluster.require_revision_state()
+        origin = vars(cluster.store.revisions.origin(revision_state.applied.digest))
+        return {"offer": revisions.offer(revision_state).to_dict(), "role": cluster.role(), "origin": origin}
 
     def _merge(self, message: Mapping[str, Any]) -> OfferVerdict:
-        cluster, peer_role, origin = self._cluster, message.get("role"), _origin(message.get("origin"))
-        theirs = Offer.from_dict(message.get("offer"), cluster.store.keys(), known=cluster.require_heads().applied)
+        cluster = self._cluster
+        peer_role = message.get("role")
+        origin = _origin(message.get("origin"))
+        theirs = Offer.from_dict(
+            message.get("offer"), cluster.store.keys(), known=cluster.require_revision_state().applied
+        )
         if cluster.node_id not in _ids(theirs.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
@@ -460,19 +473,19 @@ class SettingsSync:
         if (own_role == "active") != (peer_role == "active"):
             leading = own_role == "active"
         with cluster.state_lock:
-            heads = cluster.require_heads()
-            merged, verdict = revisions.merge(heads, theirs, leading)
-            if merged.applied != heads.applied:
+            revision_state = cluster.require_revision_state()
+            merged, verdict = revisions.merge(revision_state, theirs, leading)
+            if merged.applied != revision_state.applied:
                 self._check_here(merged.applied.settings)
-                cluster.put_in_force(merged)
-            elif merged != heads:
-                cluster.store.save_heads(merged)
+                cluster.apply_settings(merged)
+            elif merged != revision_state:
+                cluster.store.save_revision_state(merged)
         with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
-            cluster.store.note_origin(theirs.applied.digest, origin)
-        if merged.applied != heads.applied:
+            cluster.store.revisions.note_origin(theirs.applied.digest, origin)
+        if merged.applied != revision_state.applied:
             with user.acting(origin.user):
                 self._note_arrival(merged.applied)
-        if merged.conflict is not None and heads.conflict is None:
+        if merged.conflict is not None and revision_state.conflict is None:
             self._note_conflict(merged)
         return verdict
 
@@ -507,8 +520,8 @@ class SettingsSync:
             ),
         )
 
-    def _note_conflict(self, heads: Heads) -> None:
-        other = heads.conflict or heads.applied
+    def _note_conflict(self, revision_state: RevisionState) -> None:
+        other = revision_state.conflict or revision_state.applied
         self._cluster.store.record(
             "settings_conflict",
             "warning",
@@ -516,8 +529,8 @@ class SettingsSync:
             [
                 Sentence(
                     "in force: revision %(number)s of %(author_name)s",
-                    number=heads.applied.number,
-                    author_name=heads.applied.author_name,
+                    number=revision_state.applied.number,
+                    author_name=revision_state.applied.author_name,
                 ),
                 Sentence(
                     "conflicting: revision %(number)s of %(author_name)s",

@@ -33,7 +33,7 @@ from ..sentence import Sentence
 from ..values import Json, between, read
 from . import differences, revisions
 from .model import CONFIRM_WITHIN_S, Settings, to_dict
-from .revisions import Heads, Revision
+from .revisions import Revision, RevisionState
 from .sync import SettingsSync
 
 log = logging.getLogger(__name__)
@@ -103,15 +103,20 @@ class Trials(Manager):
     :param soon: runs a job now.
     """
 
+    URGENT_JOBS = (JOB,)
+
     def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
-        self._cluster, self._rpc, self._sync, self._soon = cluster, rpc, sync, soon
+        self._cluster = cluster
+        self._rpc = rpc
+        self._sync = sync
+        self._soon = soon
         self._lock = threading.RLock()  # never held while the peer is asked
         self._started_at = boot_time_s()
         self._shared: Trial | None = None  # the trial as the peer knows it
         self._failure: ClusterError | None = None  # why the way back could not be taken
         self._moves: tuple[str, dict[str, str]] = "", {}
         self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
-        for text in cluster.store.trials():
+        for text in cluster.store.revisions.trials():
             try:
                 data = json.loads(text)
                 held = _Held(read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"])
@@ -134,28 +139,32 @@ class Trials(Manager):
     def status(self) -> Json:
         """Return the revision that waits for its confirmation, and the one that has just been reverted."""
         found: Json = {"unconfirmed": None, "reverted": None}
-        heads = self._cluster.heads()
+        revision_state = self._cluster.revision_state()
         for held in self._held.values():
             trial = held.trial
             numbers = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
-            if heads and held is self._open():
+            if revision_state and held is self._open():
                 left_s = round(min(max(held.left_s(), 0.0), trial.within_s), 1)
-                on_both = held.on_both or not self._cluster.has_peer(heads)
+                on_both = held.on_both or not self._cluster.has_peer(revision_state)
                 found["unconfirmed"] = {
                     **numbers,
                     "left_s": left_s,
                     "within_s": trial.within_s,
                     "on_both": on_both,
-                    "moves_back": self._moves_back(heads, trial),
+                    "moves_back": self._moves_back(revision_state, trial),
                 }
-            elif heads and heads.applied.digest == trial.way_back.digest and held.left_s() > -REPORTED_S:
+            elif (
+                revision_state
+                and revision_state.applied.digest == trial.way_back.digest
+                and held.left_s() > -REPORTED_S
+            ):
                 found["reverted"] = numbers
         return found
 
-    def _moves_back(self, heads: Heads, trial: Trial) -> dict[str, str]:
+    def _moves_back(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
         """Return the addresses that go if the trial is reverted. Every poll asks, and there may be many aliases."""
         if self._moves[0] != trial.digest:
-            back = differences.moves(to_dict(heads.applied.settings), to_dict(trial.way_back.settings))
+            back = differences.moves(to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings))
             self._moves = trial.digest, back
         return self._moves[1]
 
@@ -179,27 +188,30 @@ class Trials(Manager):
         :param number: the revision that the operator means; None: the one in force.
         """
         with self._lock:
-            heads = self._cluster.require_heads()
-            held = self._held.get(heads.applied.digest)
-            if held is None and number in (None, heads.applied.number) and not self._is_undone(heads):
-                return {"revision": heads.applied.number, "delivered": self._peer_agrees(heads)}
+            revision_state = self._cluster.require_revision_state()
+            held = self._held.get(revision_state.applied.digest)
+            if held is None and number in (None, revision_state.applied.number) and not self._is_undone(revision_state):
+                return {"revision": revision_state.applied.number, "delivered": self._peer_agrees(revision_state)}
             if held is None or number not in (None, held.trial.number) or (held is self._open() and held.left_s() <= 0):
                 raise self._not_waiting(number)
             held = self._update(replace(held.trial, confirmed=True, confirmed_by=user.current()))
         return {"revision": held.trial.number, "delivered": self._tell(held) is not None or not held.on_both}
 
-    def _is_undone(self, heads: Heads) -> bool:
+    def _is_undone(self, revision_state: RevisionState) -> bool:
         """Return whether the revision in force has undone a trial. Who confirms then must hear that it is too late."""
-        applied = heads.applied
+        applied = revision_state.applied
         former = self._held.get(applied.parent)
         by_hand = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
-        return bool(by_hand) or self._cluster.store.origin(applied.digest).automatic
+        return bool(by_hand) or self._cluster.store.revisions.origin(applied.digest).automatic
 
-    def _peer_agrees(self, heads: Heads) -> bool:
+    def _peer_agrees(self, revision_state: RevisionState) -> bool:
         """Return whether the peer has the revision in force, and thus no later one on trial."""
-        if not self._cluster.has_peer(heads):
+        if not self._cluster.has_peer(revision_state):
             return True
-        return not heads.pending and self._cluster.heartbeat.peer_revision() in (None, heads.applied.number)
+        return not revision_state.pending and self._cluster.heartbeat.peer_revision() in (
+            None,
+            revision_state.applied.number,
+        )
 
     def revert(self, number: int | None = None) -> Json:
         """Put the former settings back now, as an ordinary revision."""
@@ -227,8 +239,8 @@ class Trials(Manager):
 
     def _open(self) -> _Held | None:
         """Return the trial of the settings in force, unless they are confirmed."""
-        heads = self._cluster.heads() if self._held else None
-        held = self._held.get(heads.applied.digest) if heads else None
+        revision_state = self._cluster.revision_state() if self._held else None
+        held = self._held.get(revision_state.applied.digest) if revision_state else None
         return held if held and not held.closed else None
 
     def _unsettled(self) -> bool:
@@ -239,7 +251,7 @@ class Trials(Manager):
     def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
         way_back = revisions.draft(
-            Heads(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
+            RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
         self._tell(self._update(Trial(way_back, within_s, user.current()), within_s + APPLYING_S))
 
@@ -266,10 +278,11 @@ class Trials(Manager):
     def _keep(self, held: _Held) -> None:
         """Store a trial. A new one drops all others but that of the settings in force: it may yet be refused."""
         with self._lock:
-            applied, known = self._cluster.require_heads().applied.digest, held.trial.digest in self._held
+            applied = self._cluster.require_revision_state().applied.digest
+            known = held.trial.digest in self._held
             kept = {key: entry for key, entry in self._held.items() if known or key == applied}
             kept[held.trial.digest] = held
-            self._cluster.store.set_trials(
+            self._cluster.store.revisions.set_trials(
                 [
                     json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
                     for entry in kept.values()
@@ -298,9 +311,9 @@ class Trials(Manager):
         except (ValueError, KeyError, TypeError):
             raise RequestRefused(Sentence("The other gateway's unconfirmed settings cannot be read.")) from None
         trial.way_back.verify(self._cluster.store.keys())
-        heads = self._cluster.require_heads()
-        if trial.digest in heads.lineage:
-            return {"ended": True, "reverted": heads.knows(trial.way_back.digest)}
+        revision_state = self._cluster.require_revision_state()
+        if trial.digest in revision_state.lineage:
+            return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
         self._shared = trial = self._update(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
@@ -317,7 +330,7 @@ class Trials(Manager):
         return result
 
     def _settle(self) -> str:
-        if self._cluster.heads() is None or self._cluster.replaced:
+        if self._cluster.revision_state() is None or self._cluster.replaced:
             self._held = self._held if self._cluster.foreign else {}
             return "not in a cluster"
         for held in self._held.values():
@@ -347,11 +360,15 @@ class Trials(Manager):
 
     def _close(self, held: _Held) -> None:
         """Record the outcome of a trial whose revision is no longer in force, or has never been."""
-        heads, trial, store = self._cluster.require_heads(), held.trial, self._cluster.store
-        reverted = heads.knows(trial.way_back.digest)
-        ended = trial.digest in heads.lineage or (heads.applied.digest != trial.digest and held.left_s() <= 0)
+        revision_state = self._cluster.require_revision_state()
+        trial = held.trial
+        store = self._cluster.store
+        reverted = revision_state.knows(trial.way_back.digest)
+        ended = trial.digest in revision_state.lineage or (
+            revision_state.applied.digest != trial.digest and held.left_s() <= 0
+        )
         if reverted:
-            store.note_origin(trial.way_back.digest, Origin(automatic=True))
+            store.revisions.note_origin(trial.way_back.digest, Origin(automatic=True))
         if held.closed or not ended:
             return
         self._keep(replace(held, closed=True))

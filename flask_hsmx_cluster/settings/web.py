@@ -53,7 +53,8 @@ def index() -> Answer:
     status = call("status")
     if status["cluster"] is None:
         return page("unformed", status=status)
-    held, ports = call("settings"), web_page.ports()
+    held = call("settings")
+    ports = web_page.ports()
     data = forms.form_data(held["settings"], held["node_id"], held["revision"])
     form = forms.SettingsForm(formdata=None, data={**data, **interfaces_web.rows(held, ports)})
     return _settings_page(form, status, held, look="read_back" in request.args)
@@ -65,7 +66,9 @@ def save() -> Answer:
     held = call("settings")
     if not held["formed"]:
         return redirect(url_for(".index"))
-    ports, form, action = web_page.ports(), forms.SettingsForm(), request.form.get("action")
+    ports = web_page.ports()
+    form = forms.SettingsForm()
+    action = request.form.get("action")
     turned = form.turn_to(held["node_id"])
     form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
     if action == "preview":
@@ -311,7 +314,8 @@ def _posted(name: str) -> int:
 
 def _back() -> Answer:
     """Return to the page that showed the banner, if that is one of the cluster's."""
-    home, target = url_for(".index"), request.form.get("next", "")
+    home = url_for(".index")
+    target = request.form.get("next", "")
     ours = target.startswith(home) and target.isprintable() and not target.startswith(("//", "/\\"))
     return redirect(target.removesuffix("?") if ours else home, 303)
 

@@ -96,11 +96,13 @@ def milliseconds(value: float | None) -> str:
 
 def size(count: int) -> str:
     """Return a number of bytes in PostgreSQL's units: ``512 B``, ``16 MB``, ``1.5 GB``."""
-    value, unit = float(max(0, count)), "B"
+    value = float(max(0, count))
+    unit = "B"
     for larger in ("kB", "MB", "GB", "TB"):
         if value < 1024:
             break
-        value, unit = value / 1024, larger
+        value = value / 1024
+        unit = larger
     return f"{value:.0f} {unit}" if value >= 10 or unit == "B" else f"{number(value, 1)} {unit}"
 
 
@@ -148,7 +150,8 @@ def active(status: dict[str, Any]) -> dict[str, Any] | None:
 
 def headline(status: dict[str, Any]) -> str:
     """Return which gateway serves. Both gateways say the same while they reach each other."""
-    here, peer = status["node"], status["peer"]
+    here = status["node"]
+    peer = status["peer"]
     if status["cluster"] is None:
         return _("This gateway is not in a cluster")
     if here["role"] == "standalone":
@@ -178,7 +181,8 @@ def since(status: dict[str, Any], show_time: Callable[[float], str] = format_tim
     serving = active(status)
     if serving is None or serving["since_s"] is None:
         return ""
-    when, age = show_time(time.time() - serving["since_s"]), duration(serving["since_s"])
+    when = show_time(time.time() - serving["since_s"])
+    age = duration(serving["since_s"])
     if not serving["why"]:
         return _("Since %(when)s (%(age)s).", when=when, age=age)
     return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=visible(_(serving["why"])))
@@ -204,7 +208,8 @@ def _answers(status: dict[str, Any]) -> str:
 
 
 def _other(status: dict[str, Any]) -> str:
-    here, peer = status["node"], status["peer"]
+    here = status["node"]
+    peer = status["peer"]
     if peer is None:
         return "" if here["role"] == "standalone" else _("The other gateway has not joined yet.")
     if here["role"] == peer["role"] == "active":
@@ -250,7 +255,8 @@ def _has_critical_alarm(status: dict[str, Any]) -> bool:
 
 def proof_line(proof: dict[str, Any]) -> tuple[str, str, str]:
     """Return a proof's line as the text before its subject, the subject, and the rest. The subject appears once."""
-    subject, text = _(proof["subject"]), _(proof["text"])
+    subject = _(proof["subject"])
+    text = _(proof["text"])
     if named := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
         return text[: named.start()], named[0], text[named.end() :]
     return "", subject, f" – {text}"
@@ -319,7 +325,8 @@ def failed_over(answer: dict[str, Any]) -> str:
 
 def failover_plan(status: dict[str, Any]) -> list[str]:
     """Return what a failover will do, step by step, before it is done."""
-    peer, shared = status["peer"], addresses(status)
+    peer = status["peer"]
+    shared = addresses(status)
     if peer is None:
         return [_("Nothing happens: no other gateway has joined this cluster.")]
     here = status["node"]["name"]
@@ -500,7 +507,8 @@ def may_take_over(status: dict[str, Any]) -> bool:
 
 def take_over_plan(status: dict[str, Any]) -> list[str]:
     """Return the steps and risks of a forced takeover."""
-    peer, shared = status["peer"]["name"], addresses(status)
+    peer = status["peer"]["name"]
+    shared = addresses(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
         _("%(peer)s is unreachable, but the virtual IP still answers. It probably still serves guests.", peer=peer)

@@ -16,7 +16,8 @@ from . import LANGUAGES
 
 FOLDER = Path(__file__).parent
 #: How the agent writes a large count, and a value named ``seconds``.
-_COUNT, _SECONDS = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+"), re.compile(r"[0-9]+\.[0-9]+")
+_COUNT = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+")
+_SECONDS = re.compile(r"[0-9]+\.[0-9]+")
 Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
 #: For each style: the CLDR skeleton of its date, and the ``strftime`` format of its time.
 _STYLES: dict[Style, tuple[str, str]] = {

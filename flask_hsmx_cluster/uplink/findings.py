@@ -29,7 +29,9 @@ _MAY_BE_INTENDED = frozenset(
 
 
 def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
-    network, port, uplink = str(path.address.network), path.port, trace.uplink
+    network = str(path.address.network)
+    port = path.port
+    uplink = trace.uplink
     match step:
         case Step.CARRIER:
             return Sentence("The uplink %(uplink)s has no carrier.", uplink=uplink)
@@ -75,7 +77,8 @@ def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
 
 def describe_success(path: GuestPath, trace: Trace) -> str:
     """Say how far the test packets of a path without a fault have come."""
-    network, uplink = str(path.address.network), trace.uplink
+    network = str(path.address.network)
+    uplink = trace.uplink
     if trace.results.get(Step.REPLY):
         return Sentence(
             "A test packet from %(network)s left through %(uplink)s, and a test reply came back.",

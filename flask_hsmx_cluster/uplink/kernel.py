@@ -33,9 +33,17 @@ from ..linux.netlink import (
 #: Identifies the host routes for test packets (``ip route show proto 75``).
 ROUTE_PROTOCOL = 75
 # From linux/rtnetlink.h and linux/neighbour.h.
-_NUD_INCOMPLETE, _NUD_FAILED, _NUD_NOARP, _NUD_PERMANENT = 0x01, 0x20, 0x40, 0x80
-_RTA_DST, _RTA_OIF, _RTA_PRIORITY = 1, 4, 6
-_MAIN_TABLE, _SCOPE_LINK, _UNICAST, _RTM_F_CLONED = 254, 253, 1, 0x200
+_NUD_INCOMPLETE = 0x01
+_NUD_FAILED = 0x20
+_NUD_NOARP = 0x40
+_NUD_PERMANENT = 0x80
+_RTA_DST = 1
+_RTA_OIF = 4
+_RTA_PRIORITY = 6
+_MAIN_TABLE = 254
+_SCOPE_LINK = 253
+_UNICAST = 1
+_RTM_F_CLONED = 0x200
 _IFLA_IFNAME = 3
 _LINK = struct.Struct("=4xi8x")
 _ROUTE = struct.Struct("=BB2xBBBBI")

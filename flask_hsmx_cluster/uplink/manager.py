@@ -33,7 +33,8 @@ from .watch import PathReport, PathWatch
 
 UPLINK_JOB = "uplink"
 #: Period of the job, and its period while a path is undecided, s.
-TRACE_INTERVAL_S, RETRACE_INTERVAL_S = 10.0, 1.0
+TRACE_INTERVAL_S = 10.0
+RETRACE_INTERVAL_S = 1.0
 #: While a proof fails and is read, the job runs this often, s.
 REPAIR_INTERVAL_S = 2.0
 #: The decision core believes a recovery once it has been reported for a while. It is repeated this long, s.
@@ -41,7 +42,9 @@ RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * BETTER_AFTER_S
 #: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
 RUNS_PER_CYCLE = 3
 #: Paths traced in one run: those that are due, those with a failure, and those not yet traced in this role.
-MAX_DUE, MAX_FAILING, MAX_UNTRACED = 4, 2, 32
+MAX_DUE = 4
+MAX_FAILING = 2
+MAX_UNTRACED = 32
 #: Services and hooks may need this long after a change of role, s.
 SETTLE_DELAY_S = 10.0
 #: The peer traces the failing paths before it answers, s.
@@ -131,8 +134,9 @@ class UplinkManager(Manager):
                 yield alarm_of(fault, watch.path, watch.trace, self._role == "active", watch.is_worse_than_peer)
 
     def proofs(self) -> Iterator[Proof]:
-        role, heads = self._cluster.role(), self._cluster.heads()
-        is_current = role == self._role and (heads is None or heads.applied.number == self._revision)
+        role = self._cluster.role()
+        revision_state = self._cluster.revision_state()
+        is_current = role == self._role and (revision_state is None or revision_state.applied.number == self._revision)
         if not is_current or self._awaits_repair():
             self._soon(UPLINK_JOB)
         if role != "passive":
@@ -158,7 +162,8 @@ class UplinkManager(Manager):
 
     def _uplink_proof(self, is_current: bool) -> Proof:
         """Return one proof for all paths: the first failure, else the path that was seen least far."""
-        subject, watches = Sentence("Way to the internet"), list(self._watches.values())
+        subject = Sentence("Way to the internet")
+        watches = list(self._watches.values())
         times = [watch.traced_at for watch in watches if watch.traced_at is not None]
         if not is_current or len(times) < len(watches):
             return Proof("uplink", subject, text=Sentence("The way to the internet has not been tested yet."))
@@ -187,17 +192,22 @@ class UplinkManager(Manager):
 
     def _follow_cluster(self) -> None:
         """Adopt the present settings and role. A path that is unchanged keeps its history."""
-        role, heads = self._cluster.role(), self._cluster.heads()
-        if role == "standalone" or heads is None:
-            self._settings, self._watches, self._ports, self._carriers, self._problem = None, {}, (), {}, None
-        elif heads.applied.settings is not self._settings:
-            self._adopt(heads.applied.settings)
+        role = self._cluster.role()
+        revision_state = self._cluster.revision_state()
+        if role == "standalone" or revision_state is None:
+            self._settings = None
+            self._watches = {}
+            self._ports = ()
+            self._carriers = {}
+            self._problem = None
+        elif revision_state.applied.settings is not self._settings:
+            self._adopt(revision_state.applied.settings)
         if role != self._role:
             self._settled_at = boot_time_s() + SETTLE_DELAY_S
             for watch in self._watches.values():
                 watch.change_role(role == "active", boot_time_s())
         self._role = role
-        self._revision = heads.applied.number if heads else 0
+        self._revision = revision_state.applied.number if revision_state else 0
 
     def _adopt(self, settings: Settings) -> None:
         firmware = stated_by(self._cluster)
@@ -242,7 +252,8 @@ class UplinkManager(Manager):
         if self._cluster.role() != self._role:
             self._soon(UPLINK_JOB)
             return
-        had_failed, now = watch.failure is not None, boot_time_s()
+        had_failed = watch.failure is not None
+        now = boot_time_s()
         if not active and watch.would_fail(trace) and not watch.rules_follow_role:
             watch.rules_follow_role = _names_only_macvlan(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)

@@ -19,10 +19,18 @@ from ..linux.ping import ip_packet
 #: Size of a test packet, bytes: the least that IPv6 needs. A smaller MTU stops it.
 LARGE_SIZE = 1280
 BROADCAST_MAC = b"\xff" * 6
-_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
-_ARP_REQUEST, _ARP_REPLY, _SOLICITATION, _ADVERTISEMENT = 1, 2, 135, 136
+_ETH_ALL = 0x0003
+_ETH_IPV4 = 0x0800
+_ETH_ARP = 0x0806
+_ETH_IPV6 = 0x86DD
+_ARP_REQUEST = 1
+_ARP_REPLY = 2
+_SOLICITATION = 135
+_ADVERTISEMENT = 136
 _SOLICITED_NODES = bytes.fromhex("ff0200000000000000000001ff")
-_WEB_PORT, _DISCARD_PORT, _TCP_SYN = 80, 9, 0x02
+_WEB_PORT = 80
+_DISCARD_PORT = 9
+_TCP_SYN = 0x02
 _TCP_HEADER_SIZE = 20
 _IP_HEADER_SIZE = {4: 20, 16: 40}
 _IPV6_TRANSPARENT = 75
@@ -161,9 +169,13 @@ def parse(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | 
     if ethertype == _ETH_ARP and len(data) >= 28 and data[7] == _ARP_REPLY:
         return Kind.NEIGHBOUR_REPLY, data[14:18], 0
     if ethertype == _ETH_IPV4 and len(data) >= 32:
-        protocol, source, payload = data[9], data[12:16], data[20:]
+        protocol = data[9]
+        source = data[12:16]
+        payload = data[20:]
     elif ethertype == _ETH_IPV6 and len(data) >= 52:
-        protocol, source, payload = data[6], data[8:24], data[40:]
+        protocol = data[6]
+        source = data[8:24]
+        payload = data[40:]
     else:
         return None
     if protocol == socket.IPPROTO_ICMPV6 and payload[0] == _ADVERTISEMENT:
@@ -182,7 +194,8 @@ def parse(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | 
 
 def _filter(token: int) -> list[tuple[int, int, int, int]]:
     """Return classic BPF that leaves the guests' own traffic in the kernel. A load beyond the end drops the packet."""
-    accept, drop = (0x06, 0, 0, _CAPTURED_SIZE), (0x06, 0, 0, 0)
+    accept = (0x06, 0, 0, _CAPTURED_SIZE)
+    drop = (0x06, 0, 0, 0)
     program = [
         (0x20, 0, 0, _SKF_AD_PROTOCOL),
         (0x15, 0, 4, _ETH_ARP),

@@ -121,7 +121,8 @@ class _Run:
 
     def _prepare_guest(self) -> bytes:
         """Make the imaginary guest reachable. Return this gateway's address in its network; b"" if it has none."""
-        guest, address = self._path.guest, self._path.address
+        guest = self._path.guest
+        address = self._path.address
         for link in {self._port, self._device}:
             self._kernel.absorb(guest, link._replace(mac=self._port.mac))
         if self._active:
@@ -150,7 +151,8 @@ class _Run:
     # -- between guest and gateway ----------------------------------------------------------------------------
 
     def _test_gateway(self, gateway: bytes) -> None:
-        capture, guest = self._capture, self._path.guest
+        capture = self._capture
+        guest = self._path.guest
         self._test_local_route()
         if not gateway:
             if len(guest) == 4:
@@ -271,7 +273,8 @@ class _Run:
                 self._results[Step.LOCAL_NAT] = departure.source != source
 
     def _test_reply(self, departure: Packet, simulated: bool) -> None:
-        capture, public = self._capture, departure.source
+        capture = self._capture
+        public = departure.source
         self._results[Step.NAT] = public != self._path.guest
         if not self._results[Step.NAT]:  # a portal may have gone together with NAT
             self._results[Step.LOCAL_NAT] = False

@@ -16,9 +16,10 @@ from flask_wtf.csrf import validate_csrf
 from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
-from ..control import read_json
+from ..core.rpc.client import read_json
 from ..errors import ClusterError, RequestRefused
 from ..networks import alias_import
+from ..networks.api import MAX_LIST
 from ..sentence import Sentence
 from ..settings import model as settings
 from ..settings import rest_input
@@ -34,7 +35,7 @@ _WHOLE = re.compile("-?[0-9]{1,19}")
 _ALIAS_ARGUMENTS = {
     "lines": Argument(
         str,
-        {"type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."},
+        {"type": "string", "description": f"A list of IP aliases, or CSV; {MAX_LIST} characters at most."},
     ),
     "port": Argument(str, {"type": "string", "description": "The interface of the lines that name none."}).optional(),
     "dry_run": BOOLEAN.optional(),

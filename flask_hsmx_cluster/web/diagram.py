@@ -18,7 +18,9 @@ SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 
 def diagram(status: dict[str, Any]) -> dict[str, Any]:
     """Return gateways, links, addresses and the guests' network for the template ``parts/diagram.html``."""
-    here, peer, paths = status["node"], status["peer"], status["paths"]
+    here = status["node"]
+    peer = status["peer"]
+    paths = status["paths"]
     # By name, so that both gateways draw the same picture.
     swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (here["name"].casefold(), here["id"])
     own_side, other_side = ("right", "left") if swapped else ("left", "right")
@@ -45,7 +47,8 @@ def describe(status: dict[str, Any]) -> str:
 
 def _network(status: dict[str, Any]) -> dict[str, str]:
     """Return the state of the guests' network, and of each gateway's cable to it."""
-    peer, virtual_ips = status["peer"], status["virtual_ips"]
+    peer = status["peer"]
+    virtual_ips = status["virtual_ips"]
     crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]
     state = _together(crossing) if crossing else _seen(virtual_ips)
     own_cut = _is_unplugged(status["node"])
@@ -81,17 +84,23 @@ def _held_by_peer(status: dict[str, Any]) -> list[str]:
 
 
 def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
-    name, role = gateway["name"], gateway["role"]
+    name = gateway["name"]
+    role = gateway["role"]
     if maintenance:
-        condition, text = "unknown", _("maintenance")
+        condition = "unknown"
+        text = _("maintenance")
     elif role == "unknown":
-        condition, text = "down", _("no heartbeats")
+        condition = "down"
+        text = _("no heartbeats")
     elif role == "standalone":
-        condition, text = "unknown", _("not in force")
+        condition = "unknown"
+        text = _("not in force")
     elif gateway["health"]:
-        condition, text = "down", ngettext("1 problem", "%(n)s problems", len(gateway["health"]))
+        condition = "down"
+        text = ngettext("1 problem", "%(n)s problems", len(gateway["health"]))
     else:
-        condition, text = "up", _("healthy")
+        condition = "up"
+        text = _("healthy")
     return {
         "name": name if len(name) <= _NAME_MAX else name[: _NAME_MAX - 1] + "…",
         "full_name": name,

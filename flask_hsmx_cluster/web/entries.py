@@ -54,7 +54,9 @@ class EntryPage(ABC):
     entries: NamedEntries
 
     def __init__(self, held: Json) -> None:
-        self.settings, self.revision, self.node_id = held["settings"], held["revision"], held["node_id"]
+        self.settings = held["settings"]
+        self.revision = held["revision"]
+        self.node_id = held["node_id"]
         self.held = held
 
     @classmethod

@@ -69,7 +69,8 @@ class Within:
     """Checks a whole number."""
 
     def __init__(self, low: int, high: int) -> None:
-        self.low, self.high = low, high
+        self.low = low
+        self.high = high
         self.field_flags = {"required": True, "min": low, "max": high}
 
     def __call__(self, form: Form, field: Field) -> None:

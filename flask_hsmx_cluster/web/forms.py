@@ -205,7 +205,8 @@ class SettingsForm(RevisionForm):
 
         :param peer_ports: the other gateway's, or None if they are not known now.
         """
-        self.own_id, self.peer_id = own_id, peer_id
+        self.own_id = own_id
+        self.peer_id = peer_id
         if peer_id:
             self.preferred.choices = [("", _("none")), (own_id, _("This gateway")), (peer_id, _("The other gateway"))]
         for vip in (self.vip0, self.vip1):
@@ -226,7 +227,8 @@ class SettingsForm(RevisionForm):
             return False
         self.node.data = node_id
         for link in self._links():
-            mine, other = link.mine.form, link.other.form
+            mine = link.mine.form
+            other = link.other.form
             for name in ("port", "address"):
                 mine[name].data, other[name].data = other[name].data, mine[name].data
         for row in self.interfaces:
@@ -294,7 +296,8 @@ class SettingsForm(RevisionForm):
 
     def _paired(self, link: FormField) -> bool:
         """Require both ends of a link, or none."""
-        mine, other = link.mine.form, link.other.form
+        mine = link.mine.form
+        other = link.other.form
         if mine.typed == other.typed:
             return True
         (other if mine.typed else mine).address.errors = [_("Enter both ends, or neither.")]

@@ -10,7 +10,7 @@ from flask import current_app, request
 from werkzeug.exceptions import ClientDisconnected, RequestEntityTooLarge
 from werkzeug.wsgi import get_input_stream
 
-from ..control import MAX_MESSAGE
+from ..core.rpc.client import MAX_MESSAGE
 from .access import is_relay, is_short
 
 

@@ -44,7 +44,8 @@ def metrics_text(status: Mapping[str, Any]) -> str:
 
 
 def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]]]:
-    node, peer = status["node"], status["peer"]
+    node = status["node"]
+    peer = status["peer"]
     about = {key: node[key] for key in ("name", "firmware", "version")}
     yield "info", "gauge", "This gateway.", [(about, 1)]
     yield (

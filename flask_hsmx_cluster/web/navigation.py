@@ -50,7 +50,8 @@ def navigation(status: dict[str, Any] | None) -> list[list[Link]]:
     here = _open_page([url for pages in sections.values() for url in pages.values()])
     rows: list[list[Link]] = [[]]
     for title, pages in sections.items():
-        is_open, several = here in pages.values(), len(pages) > 1
+        is_open = here in pages.values()
+        several = len(pages) > 1
         rows[0].append(Link(title, next(iter(pages.values())), ("true" if several else "page") if is_open else ""))
         if is_open and several:
             rows.append([Link(name, url, "page" if url == here else "") for name, url in pages.items()])

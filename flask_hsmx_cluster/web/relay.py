@@ -13,7 +13,7 @@ from typing import Any
 from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
 from flask.blueprints import BlueprintSetupState
 
-from ..control import MAX_MESSAGE
+from ..core.rpc.client import MAX_MESSAGE
 from ..errors import ClusterError
 from ..extension import state
 from . import host_compatibility

@@ -215,5 +215,6 @@ def api_get_promise() -> Response:
 
 
 def _site() -> tuple[Site, dict[str, Any]]:
-    status, held = call("status"), call("settings")
+    status = call("status")
+    held = call("settings")
     return promise_words.site_of(status, held["settings"] if held["formed"] else None), held

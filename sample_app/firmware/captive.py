@@ -60,7 +60,9 @@ def _capture() -> ResponseReturnValue | None:
 
 @blueprint.route("/welcome", methods=["GET", "POST"])
 def welcome() -> ResponseReturnValue:
-    now, address, problem = datetime.now(UTC), request.remote_addr or "", ""
+    now = datetime.now(UTC)
+    address = request.remote_addr or ""
+    problem = ""
     mac = _mac_of(address)
     login = db.session.scalar(select(Login).filter_by(mac=mac, address=address).where(Login.ends_at > now))
     if request.method == "POST":
@@ -97,7 +99,8 @@ def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
 
 
 def _mac_of(address: str) -> str:
-    rows, port = (line.split() for line in Path("/proc/net/arp").read_text().splitlines()), _site().port
+    rows = (line.split() for line in Path("/proc/net/arp").read_text().splitlines())
+    port = _site().port
     return next((row[3] for row in rows if row[0] == address and row[5].removeprefix("vm-") == port), "")
 
 

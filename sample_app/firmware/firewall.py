@@ -22,11 +22,14 @@ from flask_hsmx_cluster.firewall.rules import Peer, Rule, Service, rules, servic
 from .models import FirewallRule
 from .network import write_whole
 
-FILE, RESULT_FILE = "firewall.json", "firewall-result.json"
+FILE = "firewall.json"
+RESULT_FILE = "firewall-result.json"
 TABLE = "firmware_firewall"
-MAX_FILE, MAX_RULES = 64 * 1024, 100
+MAX_FILE = 64 * 1024
+MAX_RULES = 100
 #: A firmware of each kind: files go over an rsync daemon before 5.2.03, over ssh since.
-BEFORE, SINCE = "5.2.02", "5.2.03"
+BEFORE = "5.2.02"
+SINCE = "5.2.03"
 VERSIONS = {"before": BEFORE, "since": SINCE}
 #: What guests use on this gateway, too.
 _GUESTS_PORTS = {80}
@@ -161,7 +164,8 @@ class Enforcer:
     """
 
     def __init__(self, state: Path, result: Path) -> None:
-        self._file, self._result = state / FILE, result
+        self._file = state / FILE
+        self._result = result
         self._seen: tuple[int, int] | None = None
 
     def turn(self) -> bool:

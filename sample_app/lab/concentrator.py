@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 #: What is called in place of pppd on a kernel without PPP, at either end.
 PPPD_STAND_IN = Path(__file__).with_name("pppd_stand_in.py")
-ADDRESS, FIRST_CLIENT = "10.60.0.1", "10.60.0.10"
+ADDRESS = "10.60.0.1"
+FIRST_CLIENT = "10.60.0.10"
 
 
 class Concentrator:

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 Direction = Literal["out", "in"]
 
 #: States of a bridge's port, by their numbers in the kernel (which undoes "blocking" where it runs no spanning tree).
-_DISABLED, _FORWARDING = "0", "3"
+_DISABLED = "0"
+_FORWARDING = "3"
 
 
 class Faults:

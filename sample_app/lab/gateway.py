@@ -104,7 +104,8 @@ class Gateway:
         :param default_gateway: empty: it has no default route of its own.
         :param packet_rules: of its firmware, for nft; empty: it has none, and its kernel tracks no connections.
         """
-        self._gateway_address, self._packet_rules = default_gateway, packet_rules
+        self._gateway_address = default_gateway
+        self._packet_rules = packet_rules
         for path, uid, mode in (
             (self.directory, 0, 0o755),
             (self.state, AGENT_UID, 0o750),

@@ -19,7 +19,8 @@ from .topology import Lab
 
 log = logging.getLogger(__name__)
 #: While it surfs, the guest loads a page of so many bytes this often, s.
-PAGE_BYTES, PAGE_INTERVAL_S = 2000, 0.05
+PAGE_BYTES = 2000
+PAGE_INTERVAL_S = 0.05
 
 
 def sell_voucher(gateway: Gateway, note: str = "") -> str:
@@ -41,7 +42,8 @@ class Guest:
     """
 
     def __init__(self, lab: Lab, internet: Internet, number: int = 60) -> None:
-        self._lab, self._internet = lab, internet
+        self._lab = lab
+        self._internet = internet
         self.namespace = Namespace(f"{lab.name}-guest{number}")
         run(["ip", "netns", "add", self.namespace.name])
         lab.switch.ip(f"link add guest{number} up master br-lan type veth peer name lan0 netns {self.namespace.name}")
@@ -66,11 +68,13 @@ class Guest:
         :raises LabError: there is no portal, or it refuses.
         """
         until(self.portal, "the guest is not sent to the portal")
-        portal, began = urlsplit(self.portal()), time.monotonic()
+        portal = urlsplit(self.portal())
+        began = time.monotonic()
         status, _, page = self._request(portal.netloc, portal.path, urlencode({"code": voucher}).encode())
         if status != 303:
             raise LabError(f"the portal answers {status}: {page.decode()[-400:]}")
-        self.voucher, self.login_at = voucher, began
+        self.voucher = voucher
+        self.login_at = began
 
     def surf(self) -> None:
         """Load pages until ``close``."""
@@ -95,7 +99,8 @@ class Guest:
 
     def wait_until_served(self) -> None:
         """Wait for a page that is asked for from now on, and for the next accounting record."""
-        answers, now = self.pages + self.logins_lost, time.monotonic()
+        answers = self.pages + self.logins_lost
+        now = time.monotonic()
         until(lambda: self.pages + self.logins_lost > answers + 1, "the guest gets no pages")
         until(lambda: any(one.at > now and one.status != "start" for one in self.records()), "accounting has stopped")
 

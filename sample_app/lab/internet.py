@@ -92,11 +92,13 @@ class Internet:
             server.server_close()
 
     def _account(self, request: bytes, sender: str) -> bytes:
-        body, told = request[20:], {}
+        body = request[20:]
+        told = {}
         if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
             return b""
         while body:
-            told[body[0]], body = body[2 : body[1]], body[body[1] :]
+            told[body[0]] = body[2 : body[1]]
+            body = body[body[1] :]
         status = {number: word for word, number in radius.STATUS.items()}[told[radius.STATUS_TYPE][-1]]
         self.records.append(
             Record(

@@ -11,11 +11,17 @@ from typing import NamedTuple
 from .namespace import LabError, Namespace
 
 _RTM_NEWLINK = 16
-_RTM_NEWADDR, _RTM_DELADDR, _RTM_GETADDR = 20, 21, 22
-_NLM_F_REQUEST, _NLM_F_ACK, _NLM_F_DUMP = 0x001, 0x004, 0x300
+_RTM_NEWADDR = 20
+_RTM_DELADDR = 21
+_RTM_GETADDR = 22
+_NLM_F_REQUEST = 0x001
+_NLM_F_ACK = 0x004
+_NLM_F_DUMP = 0x300
 _IFF_UP = 1
-_IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x10, 0x100
+_IFA_ADDRESS = 1
+_IFA_LOCAL = 2
+_RTMGRP_IPV4_IFADDR = 0x10
+_RTMGRP_IPV6_IFADDR = 0x100
 
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port id
 _IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change

@@ -29,16 +29,42 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-DISCOVERY, SESSION = 0x8863, 0x8864
-PADI, PADO, PADR, PADS, PADT = 0x09, 0x07, 0x19, 0x65, 0xA7
-SERVICE_NAME, AC_NAME, HOST_UNIQ, AC_COOKIE, RELAY_ID = 0x0101, 0x0102, 0x0103, 0x0104, 0x0110
+DISCOVERY = 0x8863
+SESSION = 0x8864
+PADI = 0x09
+PADO = 0x07
+PADR = 0x19
+PADS = 0x65
+PADT = 0xA7
+SERVICE_NAME = 0x0101
+AC_NAME = 0x0102
+HOST_UNIQ = 0x0103
+AC_COOKIE = 0x0104
+RELAY_ID = 0x0110
 ERRORS = (0x0201, 0x0202, 0x0203)
-LCP, PAP, IPCP, IP = 0xC021, 0xC023, 0x8021, 0x0021
-REQUEST, ACK, NAK, REJECT, TERMINATE, TERMINATED = 1, 2, 3, 4, 5, 6
-ECHO, ECHO_REPLY = 9, 10
+LCP = 0xC021
+PAP = 0xC023
+IPCP = 0x8021
+IP = 0x0021
+REQUEST = 1
+ACK = 2
+NAK = 3
+REJECT = 4
+TERMINATE = 5
+TERMINATED = 6
+ECHO = 9
+ECHO_REPLY = 10
 #: pppd's exit codes.
-FATAL, OPTIONS, SIGNALLED, NEGOTIATION, DEAD_PEER, HANGUP, AUTHENTICATION = 1, 2, 5, 10, 15, 16, 19
-RETRY_S, TRIES, TERMINATE_S = 3.0, 10, 3.0
+FATAL = 1
+OPTIONS = 2
+SIGNALLED = 5
+NEGOTIATION = 10
+DEAD_PEER = 15
+HANGUP = 16
+AUTHENTICATION = 19
+RETRY_S = 3.0
+TRIES = 10
+TERMINATE_S = 3.0
 _EXTRA = {
     "plugin": 1,
     "user": 1,
@@ -83,14 +109,16 @@ def say(text: str) -> None:
 
 def words(text: str) -> Iterator[str]:
     """Yield the words of an options file, by pppd's rules."""
-    at, size = 0, len(text)
+    at = 0
+    size = len(text)
     while at < size:
         if text[at].isspace():
             at += 1
         elif text[at] == "#":
             at = text.find("\n", at) if "\n" in text[at:] else size
         else:
-            quote, word = "", []
+            quote = ""
+            word = []
             while at < size and (quote or not text[at].isspace()):
                 sign = text[at]
                 if sign == "\\" and at + 1 < size:
@@ -214,21 +242,20 @@ class Link:
     def __init__(
         self, wire: Wire, calls: Wire, peer: bytes, session: int, chosen: dict[str, str], serves: tuple[str, str] | None
     ) -> None:
-        self.wire, self.calls, self.peer, self.session, self.chosen, self.serves = (
-            wire,
-            calls,
-            peer,
-            session,
-            chosen,
-            serves,
-        )
+        self.wire = wire
+        self.calls = calls
+        self.peer = peer
+        self.session = session
+        self.chosen = chosen
+        self.serves = serves
         self.secrets = _secrets() if serves else set()
         self.address = socket.inet_aton(serves[0] if serves else "0.0.0.0")
         self.far = b""
         self.acked: set[tuple[int, str]] = set()
         self.magic = os.urandom(4)
         self.authenticated = self.up = False
-        self.unanswered, self.tried = 0, 0
+        self.unanswered = 0
+        self.tried = 0
         self.timer = 0.0
         self.tun = -1
         self.name = ""
@@ -268,7 +295,8 @@ class Link:
                 self.unanswered += 1
                 self._say(LCP, ECHO, self.magic)
             return
-        self.timer, self.tried = now + RETRY_S, self.tried + 1
+        self.timer = now + RETRY_S
+        self.tried = self.tried + 1
         if self.tried > TRIES:
             say("LCP: timeout sending Config-Requests")
             raise Ended(NEGOTIATION)
@@ -298,7 +326,9 @@ class Link:
             return
         if len(packet) < 6:
             return
-        code, number, length = packet[2], packet[3], int.from_bytes(packet[4:6], "big")
+        code = packet[2]
+        number = packet[3]
+        length = int.from_bytes(packet[4:6], "big")
         body = packet[6 : 2 + length]
         if protocol == PAP:
             self._on_pap(code, number, body)
@@ -334,7 +364,8 @@ class Link:
 
     def _on_pap(self, code: int, number: int, body: bytes) -> None:
         if self.serves and code == REQUEST:
-            user, rest = body[1 : 1 + body[0]], body[1 + body[0] :]
+            user = body[1 : 1 + body[0]]
+            rest = body[1 + body[0] :]
             known = (user, rest[1 : 1 + rest[0]]) in self.secrets
             self._say(PAP, ACK if known else NAK, b"\x00", number)
             if not known:
@@ -360,7 +391,8 @@ class Link:
         if protocol == LCP and not self.authenticated and not self.serves:
             self._authenticate()
         if protocol == IPCP and not self.up:
-            self.up, self.timer = True, 0.0
+            self.up = True
+            self.timer = 0.0
             local, remote = (socket.inet_ntoa(address) for address in (self.address, self.far))
             _ip(f"addr add {local} peer {remote} dev {self.name}")
             _ip(f"link set {self.name} up mtu {self.chosen.get('mtu', 1492)}")
@@ -419,14 +451,18 @@ def main(arguments: list[str]) -> int:
     established = False
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, note)
-    calls, peer, session, code = None, b"", 0, 0
+    calls = None
+    peer = b""
+    session = 0
+    code = 0
     try:
         chosen = options(arguments)
         serves = None
         if "pty" in chosen:
             told = chosen["pty"].split()
             which, _colon, mac = told[told.index("-e") + 1].partition(":")
-            chosen["nic"], session = told[told.index("-I") + 1], int(which)
+            chosen["nic"] = told[told.index("-I") + 1]
+            session = int(which)
             peer = bytes(int(part, 16) for part in mac.split(":"))
             local, _colon, remote = chosen["addresses"].partition(":")
             serves = (local, remote)
@@ -434,7 +470,8 @@ def main(arguments: list[str]) -> int:
             say("no device specified and stdin is not a tty")
             return OPTIONS
         try:
-            calls, wire = Wire(chosen["nic"], DISCOVERY), Wire(chosen["nic"], SESSION)
+            calls = Wire(chosen["nic"], DISCOVERY)
+            wire = Wire(chosen["nic"], SESSION)
         except OSError as error:
             raise Ended(FATAL, f"Can't get MAC address for interface {chosen['nic']}: {error.strerror}") from None
         if serves is None:
@@ -443,7 +480,8 @@ def main(arguments: list[str]) -> int:
         established = True
         Link(wire, calls, peer, session, chosen, serves).run(wakeup)
     except Ended as ended:
-        ending, code = True, ended.code
+        ending = True
+        code = ended.code
         if str(ended):
             say(str(ended))
     if session and calls is not None:

@@ -14,8 +14,10 @@ from types import TracebackType
 from .concentrator import Concentrator
 from .namespace import Namespace
 
-_DISCOVERY, _SESSION = 0x8863, 0x8864
-_PADI, _PADT = 0x09, 0xA7
+_DISCOVERY = 0x8863
+_SESSION = 0x8864
+_PADI = 0x09
+_PADT = 0xA7
 _EVERYTHING = 0x0003
 #: IPCP, Configure-Ack.
 _ADDRESS_AGREED = b"\x80\x21\x02"
@@ -86,7 +88,9 @@ class PPPoEWatch:
     def _take(self, frame: bytes, at: float) -> None:
         if len(frame) < 20 or (kind := int.from_bytes(frame[12:14], "big")) not in (_DISCOVERY, _SESSION):
             return
-        to, sender, code = frame[:6].hex(":"), frame[6:12].hex(":"), frame[15]
+        to = frame[:6].hex(":")
+        sender = frame[6:12].hex(":")
+        code = frame[15]
         mac = to if sender == self._provider else sender
         running = next((one for one in reversed(self.engagements) if one.mac == mac and not one.ended), None)
         if kind == _SESSION and sender == mac and all(one.mac != mac for one in self.engagements):

@@ -21,11 +21,13 @@ from .namespace import LabError, Namespace
 #: Between two looks at what is being connected, s.
 LOOK_INTERVAL_S = 0.002
 #: A connection that is not there by then, and an answer that has not come by then, are waited for no longer, s.
-MAX_CONNECT_S, MAX_ANSWER_S = 0.1, 2.0
+MAX_CONNECT_S = 0.1
+MAX_ANSWER_S = 2.0
 #: So many sales that are under way are a crowd. A web app that needs 50 ms for each, on a busy machine, answers the
 #: last one in time; were there many more, it would answer none. But whoever comes then, each 0.1 s, may well be served:
 #: those before may wait for a gateway that has given up the address.
-CROWD, IN_CROWD_INTERVAL_S = 32, 0.1
+CROWD = 32
+IN_CROWD_INTERVAL_S = 0.1
 
 
 @dataclass
@@ -48,7 +50,9 @@ class Sales:
 
     def __init__(self, namespace: Namespace, address: str, prefix: str, every_s: float) -> None:
         self._every_s = every_s
-        self._namespace, self._address, self._prefix = namespace, address, prefix
+        self._namespace = namespace
+        self._address = address
+        self._prefix = prefix
         with namespace.entered():
             self._cookie, self._token = _log_in(address)
         self._number = 0

@@ -38,7 +38,8 @@ class Sshd:
     def __init__(self, namespace: Namespace, directory: Path) -> None:
         if not PROGRAM.exists():
             raise LabError("sshd is not installed (Debian: openssh-server)")
-        self._namespace, self._directory = namespace, directory
+        self._namespace = namespace
+        self._directory = directory
         self.key = directory / "ssh_host_ed25519_key"
         run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.key)])
         users = _USERS.format(sshd=_SSHD_UID, uid=AGENT_UID, gid=GROUP, home=directory / "state")

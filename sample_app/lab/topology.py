@@ -101,7 +101,8 @@ class Lab:
         self.name = f"{_PREFIX}-{os.getpid()}-{_start_time(os.getpid())}-{next(_NUMBERS)}"
         self.directory = Path(tempfile.gettempdir(), self.name)
         self.keep_files = keep_files
-        self._postgres, self._database_disk_mb = postgres, database_disk_mb
+        self._postgres = postgres
+        self._database_disk_mb = database_disk_mb
         self.cables: dict[str, CableKind] = {"lan": "switch", "sync": sync}
         if backup:
             self.cables["backup"] = backup
@@ -216,7 +217,8 @@ class Lab:
             yield f"link set br-{cable} up"
         # The two ends of a veth must differ in their index: where they are equal, the kernel takes the port for one
         # that stands on no other, and may report a lost carrier a second late.
-        near, far = itertools.count(101), itertools.count(11)
+        near = itertools.count(101)
+        far = itertools.count(11)
         for cable in self.cables:
             machines = {gateway.name: gateway.namespace for gateway in self.gateways}
             if cable in self.lans:

@@ -12,7 +12,8 @@ import socket
 import struct
 from typing import Any
 
-workers, threads = 1, 4
+workers = 1
+threads = 4
 #: A sender that is silent for so long in the midst of a request is cut off, as is a receiver that takes nothing, s.
 STALLED_S = 5
 

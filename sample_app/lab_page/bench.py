@@ -248,7 +248,8 @@ class Bench:
         name = gateway.name
         status = self._status[name] or {}
         node = status.get("node", {})
-        off, agent = name in self._off, self._agent(gateway)
+        off = name in self._off
+        agent = self._agent(gateway)
         return {
             "power": not off,
             "agent": agent,
@@ -315,7 +316,8 @@ class Bench:
                 continue
             before = self._status[gateway.name]
             self._status[gateway.name] = status
-            role, why = status["node"]["role"], status["node"]["why"]
+            role = status["node"]["role"]
+            why = status["node"]["why"]
             if before and before["node"]["role"] != role:
                 self._note(f"{_title(gateway)} is now {role}" + (f": {why}" if why else ""))
 

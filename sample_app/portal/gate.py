@@ -19,7 +19,8 @@ from . import kernel
 from .site import Site, database
 
 #: The logins are read this often unasked, and the kernel is compared this often with what was loaded, s.
-READ_INTERVAL_S, COMPARE_INTERVAL_S = 1.0, 5.0
+READ_INTERVAL_S = 1.0
+COMPARE_INTERVAL_S = 5.0
 _OPEN = "SELECT session, mac, address, kbit, ends_at > now() FROM guest_login WHERE reported <> 'stop'"
 
 
@@ -30,7 +31,8 @@ class Gate:
         self._port = port
         self._connection: psycopg.Connection[Any] | None = None
         self._rows: set[tuple[Any, ...]] | None = None
-        self._listing, self._compare_at = "", 0.0
+        self._listing = ""
+        self._compare_at = 0.0
         if not kernel.listing(port):
             self._load(set())  # closed until the logins are known
 
@@ -56,7 +58,8 @@ class Gate:
     def _load(self, rows: set[tuple[Any, ...]]) -> None:
         permits = [kernel.Permit(*row) for *row, valid in rows if valid]
         kernel.load(self._port, [one for one in permits if one.is_plain()])
-        self._rows, self._listing = rows, ""
+        self._rows = rows
+        self._listing = ""
 
     def _read(self) -> set[tuple[Any, ...]] | None:
         for last in (False, True):  # a change of role may have ended the connection

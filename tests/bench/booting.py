@@ -22,7 +22,9 @@ from .results import Results
 
 UNITS = {"booting_together": "count", "booting_together_s": "s", "booting_together_two": "ms"}
 #: Most seconds between the two starts; how long the pair is watched after the first answer, s; how long it may take.
-APART_S, WATCHED_S, WITHIN_S = 0.3, 3.0, 60.0
+APART_S = 0.3
+WATCHED_S = 3.0
+WITHIN_S = 60.0
 #: How often in a row a lab is made anew.
 _TRIES = 3
 

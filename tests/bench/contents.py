@@ -45,5 +45,6 @@ def contents(connection: psycopg.Connection[tuple[Any, ...]], mirrored: bool = F
 
 def differing(active: psycopg.Connection[tuple[Any, ...]], passive: psycopg.Connection[tuple[Any, ...]]) -> list[str]:
     """Return the shared tables that are not the same on both gateways, each with what is there."""
-    here, there = contents(active), contents(passive, mirrored=True)
+    here = contents(active)
+    there = contents(passive, mirrored=True)
     return [f"{table}: {here[table]} and {there[table]}" for table in here if here[table] != there[table]]

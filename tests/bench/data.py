@@ -31,7 +31,8 @@ from .writers import Writers
 
 BULK_ROWS = 500_000
 #: Each of the three is measured this often in a run, s for each time.
-TURNS, TURN_S = 12, 1.0
+TURNS = 12
+TURN_S = 1.0
 
 
 # Promotion
@@ -41,7 +42,8 @@ class _Turns:
     """Two gateways that take turns at being active."""
 
     def __init__(self, a: Side, b: Side, tables: Sequence[str]) -> None:
-        self.active, self.passive = a, b
+        self.active = a
+        self.passive = b
         self._tables = tables
         self._term = 1
 
@@ -68,7 +70,8 @@ class _Turns:
 
     def turn(self) -> None:
         """Let the former active gateway follow the present one."""
-        former, self.active = self.active, self.passive
+        former = self.active
+        self.active = self.passive
         self.passive = former
         promotion.demote(former.connection, 0)
         self.active.tend_active()

@@ -79,7 +79,8 @@ class Hotel:
     """A pair of gateways under a writing load."""
 
     def __init__(self, lab: Lab, synchronous: bool) -> None:
-        self.lab, self.synchronous = lab, synchronous
+        self.lab = lab
+        self.synchronous = synchronous
         self._first_row = itertools.count(ROWS_A_RUN, ROWS_A_RUN)
         self._next = itertools.cycle(map(server_of, lab.gateways))
         self._kept_upto = {gateway.name: 0 for gateway in lab.gateways}
@@ -196,7 +197,8 @@ class Hotel:
         return next(self._next).connect(user="hsmx")
 
     def _psql(self) -> tuple[str, list[str]]:
-        server, program = next(self._next), shutil.which("psql")
+        server = next(self._next)
+        program = shutil.which("psql")
         if program is None:
             raise LabError("psql is not installed (Debian: postgresql-client)")
         options = ("--no-psqlrc", "--set=ON_ERROR_STOP=1", "--username=hsmx")
@@ -255,7 +257,8 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
             survivor = pair.lab.other(active)
             host = str(server_of(survivor).directory)
             with pair.clients() as clients:
-                writers, seller = clients.writers, clients.seller
+                writers = clients.writers
+                seller = clients.seller
                 time.sleep(random.uniform(0, 0.5))
                 phases.wait(survivor)
                 if not synchronous:
@@ -272,7 +275,8 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                 )
                 rejoin_ms = pair.power_on(active, survivor)
             pair.compare(survivor)
-            there, kept = pair.names(survivor, writers.first), pair.kept(active)
+            there = pair.names(survivor, writers.first)
+            kept = pair.kept(active)
             quarantined = {name for _, _, name in kept}
             missing = clients.acknowledged() - there
             # The power is cut a moment after `at`, so the former active gateway may still have accepted a sale.

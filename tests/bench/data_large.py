@@ -127,7 +127,8 @@ def _large_transaction(kind: str) -> Iterator[Run]:
             active = pair.ready()
             with pair.clients() as clients, server_of(active).connect(user="hsmx") as connection:
                 connection.execute(f"INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS // 2}) n")
-                committed, position = time.monotonic(), fetch_one(connection, "SELECT pg_current_wal_lsn()::text")
+                committed = time.monotonic()
+                position = fetch_one(connection, "SELECT pg_current_wal_lsn()::text")
                 while fetch_one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
                     if time.monotonic() > committed + FORMED_WITHIN_S:
                         raise LabError("the other gateway does not get past the transaction")

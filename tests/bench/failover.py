@@ -153,7 +153,8 @@ def _busy(pair: Pair) -> Figures:
 def agent_load(pair: Pair) -> Figures:
     ready_pair(pair)
     time.sleep(70)  # The first run of each job copies the history of the forming, and compiles its statements.
-    began, before = time.monotonic(), [_processor_s(gateway) for gateway in pair.lab.gateways]
+    began = time.monotonic()
+    before = [_processor_s(gateway) for gateway in pair.lab.gateways]
     time.sleep(60)
     took_s = time.monotonic() - began
     spent = [_processor_s(gateway) - then for gateway, then in zip(pair.lab.gateways, before, strict=True)]

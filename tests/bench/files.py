@@ -24,7 +24,10 @@ from sample_app.lab.privileges import AGENT_CAPABILITIES, AGENT_UID, GROUP, WEB_
 from .results import Results
 
 UNITS = {"changed_file": "ms", "bare_rsync_tree": "ms", "torn_files": "count"}
-FILES, DIRECTORIES, LEAST, MOST = 10_000, 100, 1_000, 100_000
+FILES = 10_000
+DIRECTORIES = 100
+LEAST = 1_000
+MOST = 100_000
 #: Files written anew before the power goes.
 REWRITTEN = 500
 #: Longest wait for anything, s.
@@ -99,7 +102,8 @@ def _changed(lab: Lab) -> float:
     _alike(lab)
     time.sleep(random.uniform(0.5, 1.5))  # at any moment of the periods of the jobs
     number = random.randrange(FILES)
-    copy, began = _path(lab.other(active), number), time.monotonic()
+    copy = _path(lab.other(active), number)
+    began = time.monotonic()
     data = _write(_path(active, number), random.randrange(LEAST, MOST))
     while copy.read_bytes() != data:
         if time.monotonic() - began > TIMEOUT_S:

@@ -46,11 +46,14 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
 
     :param number: of the address of the guest who logs in at the last moment.
     """
-    lab, guest = machines.lab, machines.guest
-    assert guest is not None and machines.internet is not None
+    lab = machines.lab
+    guest = machines.guest
+    assert guest is not None
+    assert machines.internet is not None
     active = wait_for_roles(lab)
     until(lambda: active.call("status")["data"]["synchronous"], "commits do not wait for the other gateway")
-    lost, errors = guest.logins_lost, guest.errors
+    lost = guest.logins_lost
+    errors = guest.errors
     with contextlib.closing(Guest(lab, machines.internet, number)) as late, Pinger(lab.client, lab.virtual_ip) as ping:
         ping.wait_for_reply(time.monotonic())
         late.log_in(sell_voucher(active))
@@ -61,7 +64,9 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
             one.wait_until_served()
         ping.wait_for_reply(now := time.monotonic())
         outage_ms = ping.outage_ms(at, within_s=now - at)
-    download, upload, last = max(guest.mbit(), late.mbit()), guest.mbit(4_000_000, upload=True), guest.records()[-1]
+    download = max(guest.mbit(), late.mbit())
+    upload = guest.mbit(4_000_000, upload=True)
+    last = guest.records()[-1]
     late.namespace.ip(f"link set lan0 address 02:00:00:00:00:{number:02x}")  # now it is a device that has no login
     figures = {
         "logins_lost": guest.logins_lost - lost + late.logins_lost,

@@ -19,7 +19,8 @@ from .failover import Figures, Scenario, agent_load, measure_each, ready_pair, u
 from .pairs import Keepalived, Ours, OursWithData, Pair
 from .results import Results
 
-LANS, ALIASES = 4, 1000
+LANS = 4
+ALIASES = 1000
 EACH = ALIASES // LANS
 
 

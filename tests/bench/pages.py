@@ -46,11 +46,14 @@ SETTLE_S = 15
 class Relay(socketserver.ThreadingTCPServer):
     """Leads from a port of the loopback to a gateway's web server, and counts the bytes of both directions."""
 
-    daemon_threads, request_queue_size = True, 128
+    daemon_threads = True
+    request_queue_size = 128
 
     def __init__(self, lab: Lab, address: str) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.lab, self.target, self.sizes = lab, (address, 80), list[int]()
+        self.lab = lab
+        self.target = (address, 80)
+        self.sizes = list[int]()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         with (
@@ -102,16 +105,19 @@ def status_pages(context: Any, count: int = 1) -> Iterator[Any]:
 
 
 def traffic(page: Any, relay: Relay) -> dict[str, float]:
-    before, began = sum(relay.sizes), time.monotonic()
+    before = sum(relay.sizes)
+    began = time.monotonic()
     page.wait_for_timeout(180_000)
     return {"traffic_per_hour": (sum(relay.sizes) - before) / 1000 * 3600 / (time.monotonic() - began)}
 
 
 def load(gateway: Gateway, context: Any, case: str) -> dict[str, float]:
     """Return the processor's share over a minute, then the time that the firmware's dashboard takes."""
-    before, began = _processor_s(gateway), time.monotonic()
+    before = _processor_s(gateway)
+    began = time.monotonic()
     time.sleep(60)
-    share, took = 100 * (_processor_s(gateway) - before) / (time.monotonic() - began), []
+    share = 100 * (_processor_s(gateway) - before) / (time.monotonic() - began)
+    took = []
     for _ in range(40):
         began = time.monotonic()
         assert context.request.get("/").ok
@@ -121,7 +127,8 @@ def load(gateway: Gateway, context: Any, case: str) -> dict[str, float]:
 
 
 def _processor_s(gateway: Gateway) -> float:
-    assert gateway.web is not None and gateway.agent is not None
+    assert gateway.web is not None
+    assert gateway.agent is not None
     web = gateway.web.pid
     workers = Path(f"/proc/{web}/task/{web}/children").read_text().split()
     assert len(workers) == 2
@@ -135,7 +142,8 @@ def failover_shown(gateway: Gateway, page: Any) -> dict[str, float]:
     """Return how long an idle page takes to name the new active gateway."""
     until(lambda: gateway.call("status")["readiness"]["ready"], "the cluster is not ready")
     page.wait_for_timeout(SETTLE_S * 1000)
-    name, began = gateway.call("failover")["to"], time.monotonic()
+    name = gateway.call("failover")["to"]
+    began = time.monotonic()
     page.wait_for_function("text => document.querySelector('.hsmx h1').innerText == text", arg=f"{name} is active")
     return {"failover_shown": time.monotonic() - began}
 
@@ -143,7 +151,8 @@ def failover_shown(gateway: Gateway, page: Any) -> dict[str, float]:
 def presses(gateway: Gateway, page: Any) -> dict[str, float]:
     """Press the button with the countdown of a maintenance 100 times, for as long as a person does."""
     gateway.call("maintenance", on=True, duration_s=600)
-    button, lost = page.locator("a[data-dialog=hsmx-end_maintenance]"), 0
+    button = page.locator("a[data-dialog=hsmx-end_maintenance]")
+    lost = 0
     for _ in range(100):
         button.click(delay=150)
         lost += not page.locator("dialog[open]").count()
@@ -158,7 +167,9 @@ def axe(results: Results) -> None:
     if not (script := Path(os.environ.get("AXE_JS", ""))).is_file():
         results.add_failure("axe_violations", "run `npm install axe-core`, and set AXE_JS to its axe.min.js")
         return
-    source, count, found = script.read_text(), 0, []
+    source = script.read_text()
+    count = 0
+    found = []
     for name, page in every_page():
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         page.evaluate(source)

@@ -16,7 +16,8 @@ class Phases:
     """Gives 1/2, 1/4, 3/4, 1/8 and so on of an interval (van der Corput's sequence), so any number of runs is even."""
 
     def __init__(self, heartbeat_ms: int = 100) -> None:
-        self._heartbeat_ms, self._runs = heartbeat_ms, itertools.count(1)
+        self._heartbeat_ms = heartbeat_ms
+        self._runs = itertools.count(1)
 
     def wait(self, passive: Gateway) -> None:
         """Wait until the active gateway's last heartbeat has the next of these ages."""

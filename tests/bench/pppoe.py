@@ -23,7 +23,8 @@ FAILOVERS = 50
 #: How each of five in a row comes about.
 WAYS = ("request", "power_off", "request", "agent_killed", "request")
 UNITS = {"discoveries_at_once": "count", **{f"pppoe_back_{way}": "ms" for way in dict.fromkeys(WAYS)}}
-USER, PASSWORD = "hotel", "secret"
+USER = "hotel"
+PASSWORD = "secret"
 #: Longest wait for anything, s.
 TIMEOUT_S = 90.0
 

@@ -51,7 +51,9 @@ class Writers:
         psql: Callable[[], tuple[str, list[str]]] | None = None,
         think_s: float = 0,
     ) -> None:
-        self._connect, self._statement, self._think_s = connect, statement.encode(), think_s
+        self._connect = connect
+        self._statement = statement.encode()
+        self._think_s = think_s
         self._over = threading.Event()
         self.first = first
         #: Every commit that a server has acknowledged.
@@ -87,7 +89,8 @@ class Writers:
             try:
                 with self._connect() as connection:
                     while not self._over.is_set():
-                        row, begin = self._take(client, step), time.monotonic()
+                        row = self._take(client, step)
+                        begin = time.monotonic()
                         connection.execute(self._statement, (row,))
                         self.acknowledged.append(Acknowledged(row, connection.info.host, begin, time.monotonic()))
                         time.sleep(self._think_s)
@@ -100,9 +103,11 @@ class Writers:
             with subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0
             ) as process:
-                assert process.stdin and process.stdout
+                assert process.stdin
+                assert process.stdout
                 while not self._over.is_set():
-                    row, begin = self._take(client, step), time.monotonic()
+                    row = self._take(client, step)
+                    begin = time.monotonic()
                     try:
                         process.stdin.write(self._statement % b"%d" % row + b";\n")
                     except BrokenPipeError:

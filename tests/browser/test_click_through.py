@@ -64,7 +64,8 @@ def context(browser: Any) -> Iterator[Any]:
 def test_formed_changed_and_failed_over_by_the_pages(context: Any, demo: SimpleNamespace) -> None:
     errors: list[str] = []
     context.on("weberror", lambda error: errors.append(str(error.error)))
-    a, b = logged_in(context, demo.a), logged_in(context, demo.b)
+    a = logged_in(context, demo.a)
+    b = logged_in(context, demo.b)
     form(a, b)
     for page in (a, b):
         page.wait_for_selector("h1:has-text('Gateway A is active')")
@@ -166,7 +167,8 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     """Give the other gateway one more own address, with the keyboard: fetch what it has, add to it, save."""
     a.goto(demo.a + SETTINGS)
     own = ["10.0.0.2/24", "fd00:0:0:1::2/64"]
-    assert a.input_value("#interfaces-0-port") == "lan0" and a.input_value("#interfaces-0-other") == ""
+    assert a.input_value("#interfaces-0-port") == "lan0"
+    assert a.input_value("#interfaces-0-other") == ""
     a.focus("button:text('Fetch own addresses of Gateway B')")
     a.keyboard.press("Enter")
     a.get_by_text("Filled in: lan0. Nothing is saved yet.").wait_for()
@@ -182,7 +184,8 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     keep(a)
     assert demo.machines.lab.b.holds("10.0.0.22"), "read back from its kernel"
     b.goto(demo.b + "/network/settings")
-    assert b.is_disabled("#addresses-lan0") and "10.0.0.22/24" in b.input_value("#addresses-lan0")
+    assert b.is_disabled("#addresses-lan0")
+    assert "10.0.0.22/24" in b.input_value("#addresses-lan0")
     b.goto(demo.b + SETTINGS)
     assert b.input_value("#interfaces-0-mine").split() == [*own, "10.0.0.22/24"]
 
@@ -198,7 +201,8 @@ def fail_over(a: Any, virtual: Any) -> None:
 
 def press_fail_over(a: Any, name: str) -> None:
     """Press the button until it is done. A machine that is too busy to answer in time asks to repeat it."""
-    done, refused = a.get_by_text(f"{name} is active now."), a.get_by_text("This was not done")
+    done = a.get_by_text(f"{name} is active now.")
+    refused = a.get_by_text("This was not done")
     for _ in range(5):
         a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
         a.click("a:has-text('Fail over')")

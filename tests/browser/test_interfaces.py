@@ -49,16 +49,20 @@ def test_fetched_corrected_saved_and_read_back(browser: Any, site: str, view: st
     page.focus("button[value=fetch_interfaces]")
     page.keyboard.press("Enter")
     page.wait_for_selector("text=Filled in: lan0, wan0. Nothing is saved yet.")
-    assert page.input_value("#interfaces-1-other") == "203.0.113.6/29" and page.input_value("#interfaces-2-other") == ""
+    assert page.input_value("#interfaces-1-other") == "203.0.113.6/29"
+    assert page.input_value("#interfaces-2-other") == ""
     assert page.input_value("#vip1-address") == "half typed"
     section = page.inner_text("#hsmx-interfaces")
-    assert "dmz0 is only on this gateway." in section and "“<b>bold</b>xxxxxxxxxxxxxxxxxxxxx…”" in section
-    assert page.locator("#hsmx-interfaces b").count() == 0 and not flaws(page)
+    assert "dmz0 is only on this gateway." in section
+    assert "“<b>bold</b>xxxxxxxxxxxxxxxxxxxxx…”" in section
+    assert page.locator("#hsmx-interfaces b").count() == 0
+    assert not flaws(page)
     page.fill("#vip1-address", "")
     page.fill("#interfaces-1-other", "203.0.113.2/29")
     page.click("button:text-is('Save')")
     page.wait_for_selector("#interfaces-1-other-messages:has-text('is in use')")
-    assert page.input_value("#interfaces-0-other") == "10.0.0.2/24" and not flaws(page)
+    assert page.input_value("#interfaces-0-other") == "10.0.0.2/24"
+    assert not flaws(page)
     page.fill("#interfaces-1-other", "203.0.113.3/29")
     if not script:
         page.click("button:text-is('Save')")
@@ -66,5 +70,6 @@ def test_fetched_corrected_saved_and_read_back(browser: Any, site: str, view: st
     assert not flaws(page)
     page.click("button:text-is('Save')")
     page.wait_for_selector("text=wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing")
-    assert page.get_by_text("lan0: gateway-b has 10.0.0.2/24.").count() == 1 and not flaws(page)
+    assert page.get_by_text("lan0: gateway-b has 10.0.0.2/24.").count() == 1
+    assert not flaws(page)
     page.context.close()

@@ -19,8 +19,10 @@ from ..lab.hotel import wait_until
 from .looks import VIEWS, flaws
 from .test_click_through import CLUSTER, PATIENCE_MS, logged_in, pytestmark  # noqa: F401  (its marks are this module's)
 
-USER, PASSWORD = "hotel@provider.example", 'a "secret" \\ #1'
-GUESTS, ALIASES = "10.5.0.1", ["10.0.0.31", "10.0.0.32", "10.0.0.33"]
+USER = "hotel@provider.example"
+PASSWORD = 'a "secret" \\ #1'
+GUESTS = "10.5.0.1"
+ALIASES = ["10.0.0.31", "10.0.0.32", "10.0.0.33"]
 
 
 @pytest.fixture

@@ -118,7 +118,8 @@ def _alone(kind: str, arbiter: ArbiterUse = ArbiterUse.NONE, stalled: bool = Tru
     """Return what one fault may cost at the active gateway."""
     if kind in HARMLESS:
         return Bound(0, 0, HARMLESS[kind])
-    fault, site = FAULTS[kind], _SITES[arbiter]
+    fault = FAULTS[kind]
+    site = _SITES[arbiter]
     found = _stated(fault, site)
     if kind not in AFTER_STALL or not stalled:
         return found
@@ -159,7 +160,8 @@ UNATTENDED = Bound(
 )
 NOTHING = Bound(0, 0, "nothing was done to the pair")
 #: A write waits for the other gateway for at most so long, ms; so long, too, may a PostgreSQL hang until that is found.
-CONFIRMED_MS, FOUND_MS = 600.0, 3000.0
+CONFIRMED_MS = 600.0
+FOUND_MS = 3000.0
 #: The firmware's own web app takes the writes; nobody but a service manager starts it again.
 _WEB_APP = frozenset({"kill_web", "freeze_web", "kill_any"})
 #: One that ends, or restarts, while nobody takes the role from it leaves its addresses with their lease, too.
@@ -217,12 +219,15 @@ def _several(kinds: list[str], arbiter: ArbiterUse) -> Bound:
     unattended = "lan" in severed and _DEAD_AGENTS & set(kinds) and arbiter is not ArbiterUse.REQUIRED
     found = UNATTENDED if unattended else OVERLAPPING
     two_ms = max(found.two_ms, *(two for kind in kinds if math.isfinite(two := _alone(kind).two_ms)))
-    why, waits_s = found.why, 0.0
+    why = found.why
+    waits_s = 0.0
     if severed >= _EVERY_CABLE:
         if arbiter is ArbiterUse.NONE or (arbiter is ArbiterUse.ASKED and _UNANSWERED & set(kinds)):
-            two_ms, why = math.inf, "together they may sever every wire: both serve while they last"
+            two_ms = math.inf
+            why = "together they may sever every wire: both serve while they last"
         elif arbiter is ArbiterUse.ASKED:
-            two_ms, why = max(two_ms, 1000 * MAX_ANSWER_S), "the arbiter lets one of them serve"
+            two_ms = max(two_ms, 1000 * MAX_ANSWER_S)
+            why = "the arbiter lets one of them serve"
     if arbiter:
         waits_s = MAX_ANSWER_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
     return Bound(two_ms, found.none_ms + 1000 * waits_s, why)

@@ -19,7 +19,9 @@ import time
 
 from sample_app.lab import Namespace
 
-_SOL_PACKET, _PACKET_VNET_HDR, _PACKET_OUTGOING = 263, 15, 4
+_SOL_PACKET = 263
+_PACKET_VNET_HDR = 15
+_PACKET_OUTGOING = 4
 _ETH_P_ALL = 3
 #: Longest frame: segments leave a gateway uncut, with their checksums left to be filled in, as their header says.
 _LONGEST = 70_000
@@ -27,9 +29,12 @@ _LONGEST = 70_000
 _QUEUE = 20_000
 #: Shares of all frames that arrive twice, and of those of UDP in which one bit of the content is wrong. (Checksums are
 #: filled in later than here: in TCP a wrong bit would pass for a right one, which no wire does.)
-_TWICE, _WRONG = 0.05, 0.05
+_TWICE = 0.05
+_WRONG = 0.05
 #: Where the content of UDP over IPv4 begins, and the protocol's number and place, behind the header of the port.
-_UDP_CONTENT, _UDP, _PROTOCOL = 10 + 14 + 20 + 8, 17, 10 + 14 + 9
+_UDP_CONTENT = 10 + 14 + 20 + 8
+_UDP = 17
+_PROTOCOL = 10 + 14 + 9
 
 
 def _port(switch: Namespace, name: str) -> socket.socket:
@@ -56,7 +61,8 @@ def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
     here, there = (_port(Namespace(switch), f"{cable}-{gateway}") for gateway in ("a", "b"))
     far = {here.fileno(): (here, there), there.fileno(): (there, here)}
     waiting: list[tuple[float, int, socket.socket, bytes]] = []
-    numbers, dice = itertools.count(), random.Random()
+    numbers = itertools.count()
+    dice = random.Random()
     print("ready", flush=True)
     while True:
         wait_s = max(0.0, waiting[0][0] - time.monotonic()) if waiting else None

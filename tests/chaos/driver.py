@@ -30,7 +30,8 @@ from .verdict import Verdict, highest_terms, judge, title
 #: What a fault that cannot be done, or undone, raises.
 REFUSALS = (LabError, ClusterError, OSError, psycopg.Error, subprocess.SubprocessError)
 #: What is watched of a pair in order before the first fault and after the healing, s.
-BEFORE_S, AFTER_S = 1.0, 0.5
+BEFORE_S = 1.0
+AFTER_S = 0.5
 #: How often it is tried to make a pair.
 _TRIES = 3
 #: Names of lost writes that are kept.
@@ -81,7 +82,9 @@ def _injected(
     while todo:
         due, _, fault = heapq.heappop(todo)
         time.sleep(max(0.0, due - time.monotonic()))
-        at, struck, refused = time.monotonic(), "", ""
+        at = time.monotonic()
+        struck = ""
+        refused = ""
         try:
             if fault in begun:
                 faults.end(place, fault.kind, gateways[fault.on])
@@ -114,7 +117,10 @@ class Run:
         told: Callable[[Verdict, Record, float], None] = lambda *_: None,
         arbiter: ArbiterUse = ArbiterUse.NONE,
     ) -> None:
-        self.seed, self.directory, self._told, self._arbiter = seed, directory, told, arbiter
+        self.seed = seed
+        self.directory = directory
+        self._told = told
+        self._arbiter = arbiter
         self._kinds = kinds or possible(arbiter)
         directory.mkdir(parents=True, exist_ok=True)
         #: Each episode's record as JSON lines, one span a line.

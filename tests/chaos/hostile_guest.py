@@ -19,10 +19,15 @@ from sample_app.lab import Namespace
 MAC = bytes.fromhex("02eeeeeeeeee")
 PORT = "lan0"
 #: It hears this many of each gateway's heartbeats first, at most so long, s.
-HEARD, HEARS_S = 10, 2.0
+HEARD = 10
+HEARS_S = 2.0
 #: Between two frames, and in all if nobody ends it before, s.
-PAUSE_S, MAX_S = 0.002, 60.0
-_ETH_P_ALL, _ETHERNET, _IPV4, _ARP = 3, b"\x88\xb5", b"\x08\x00", b"\x08\x06"
+PAUSE_S = 0.002
+MAX_S = 60.0
+_ETH_P_ALL = 3
+_ETHERNET = b"\x88\xb5"
+_IPV4 = b"\x08\x00"
+_ARP = b"\x08\x06"
 
 
 def wire(namespace: Namespace, protocol: int) -> socket.socket:

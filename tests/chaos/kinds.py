@@ -34,7 +34,8 @@ def _cables(*names: str) -> frozenset[str]:
     return frozenset(names)
 
 
-_LAN, _LINKS = _cables("lan"), _cables("sync", "backup")
+_LAN = _cables("lan")
+_LINKS = _cables("sync", "backup")
 
 KINDS: dict[str, Kind] = {
     # Power

@@ -18,7 +18,8 @@ from sample_app.lab import Namespace
 from sample_app.lab.probe import Ping, watch
 
 #: Shorter outages are not told; how often it is told that there are answers, s.
-WORTH_S, SEEN_INTERVAL_S = 0.02, 0.25
+WORTH_S = 0.02
+SEEN_INTERVAL_S = 0.25
 #: Of a longer time between two questions only so much counts, s: nobody knows what was in between.
 UNASKED_S = 0.1
 
@@ -33,7 +34,8 @@ class Gaps:
         self._interval_s = interval_s
         self._asked: dict[int, float] = {}
         self._controlled: dict[int, float] = {}
-        self._answered, self._told = -1, float("-inf")
+        self._answered = -1
+        self._told = float("-inf")
 
     def asked(self, number: int, at: float) -> None:
         """Take note of a question to both; numbers count up."""

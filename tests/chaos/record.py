@@ -11,8 +11,16 @@ from typing import Any
 from sample_app.lab.measure import Interval
 
 #: Lanes: of the run, of each gateway (followed by its name), and of the clients.
-EPISODE, FAULT, WORKED, ROLE, HELD, SERVED = "episode", "fault", "in order", "role", "held", "served"
-NO_ANSWER, TWO_MACS, NO_WRITE, LOST = "no answer", "two answer", "no write", "lost"
+EPISODE = "episode"
+FAULT = "fault"
+WORKED = "in order"
+ROLE = "role"
+HELD = "held"
+SERVED = "served"
+NO_ANSWER = "no answer"
+TWO_MACS = "two answer"
+NO_WRITE = "no write"
+LOST = "lost"
 #: How the name of an episode with a number begins.
 NUMBERED = "episode"
 

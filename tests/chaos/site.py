@@ -35,7 +35,9 @@ from . import clocks, stacks
 from .lost import lost
 from .record import HELD, NO_ANSWER, NO_WRITE, ROLE, SERVED, TWO_MACS, Record, joined, lane, without
 
-PING_INTERVAL_S, ASK_INTERVAL_S, LOOK_INTERVAL_S = 0.004, 0.01, 0.2
+PING_INTERVAL_S = 0.004
+ASK_INTERVAL_S = 0.01
+LOOK_INTERVAL_S = 0.2
 #: Between two rows of the client at the databases' own sockets, s.
 THINK_S = 0.02
 #: Times without a sale at the virtual IP that are worth telling, s.
@@ -43,7 +45,8 @@ NO_WRITE_S = 0.2
 #: After so long without an answer there is an outage that has not ended yet, s.
 STILL_S = 3.0
 #: Size of a gateway's disks: of the database, which takes the log of some hours' writes, and of the node store, MB.
-DATABASE_DISK_MB, STORE_DISK_MB = 1500, 80
+DATABASE_DISK_MB = 1500
+STORE_DISK_MB = 80
 
 #: What follows the role beside addresses and data. It writes down its process id, so that it can be watched.
 _DHCP = "echo $$ > {}; exec /bin/sleep infinity"
@@ -64,16 +67,21 @@ class _Look(threading.Thread):
 
     def __init__(self, gateway: Gateway) -> None:
         super().__init__(daemon=True)
-        self._gateway, self._over, self._lock = gateway, threading.Event(), threading.Lock()
+        self._gateway = gateway
+        self._over = threading.Event()
+        self._lock = threading.Lock()
         self._states: list[tuple[float, str, dict[str, Any]]] = []
         self._served: list[Interval] = []
 
     def run(self) -> None:
         while not self._over.is_set():
-            at, what, more = time.monotonic(), "unreachable", {}
+            at = time.monotonic()
+            what = "unreachable"
+            more = {}
             with contextlib.suppress(ClusterError):
                 status = self._gateway.call("status")
-                node, peer = status["node"], status["peer"] or {}
+                node = status["node"]
+                peer = status["peer"] or {}
                 what = str(node["role"])
                 more = {"term": node["term"], "phase": node["phase"], "patience_ms": peer.get("patience_ms")}
                 at = time.monotonic()
@@ -98,8 +106,10 @@ class _Look(threading.Thread):
     def into(self, record: Record, since: float, now: float) -> None:
         """Add what the role was since then and when services ran, and forget what was before."""
         with self._lock:
-            states, served = list(self._states), self._served
-            self._states, self._served = self._states[-1:], self._served[-1:]
+            states = list(self._states)
+            served = self._served
+            self._states = self._states[-1:]
+            self._served = self._served[-1:]
         for one in served:
             if one.end > since:
                 record.add(lane(SERVED, self._gateway.name), "DHCP", max(one.start, since), one.end)
@@ -119,7 +129,10 @@ class Site:
     def __init__(
         self, lab: Lab, disks: bool, arbiter: LabArbiter | None, arbiter_use: ArbiterUse, stack: contextlib.ExitStack
     ) -> None:
-        self.lab, self.disks, self.arbiter, self.arbiter_use = lab, disks, arbiter, arbiter_use
+        self.lab = lab
+        self.disks = disks
+        self.arbiter = arbiter
+        self.arbiter_use = arbiter_use
         #: Busy loops and other programs that a fault has started, by its kind.
         self.programs: dict[str, list[subprocess.Popen[bytes]]] = {}
         self.off: set[Gateway] = set()

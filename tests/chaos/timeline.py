@@ -13,7 +13,10 @@ from .record import FAULT, HELD, LOST, NO_ANSWER, NO_WRITE, ROLE, SERVED, TWO_MA
 from .verdict import GATEWAYS, judge, named, title
 
 #: Pixels: of the lanes' names, of a row, of the picture beside the names at least and at most.
-_LEFT, _ROW, _LEAST, _MOST = 150, 22, 1050, 30_000
+_LEFT = 150
+_ROW = 22
+_LEAST = 1050
+_MOST = 30_000
 #: A second's pixels in the picture of a whole run.
 _RUN_SCALE = 8.0
 #: Pixels of a character, on average; what is narrower than its text gets none.
@@ -61,7 +64,8 @@ def draw_run(records: Sequence[Record], heading: str) -> str:
         for record in records
         for each in judge(record).violations
     ] or [("fine", f"Every invariant held in {len(records)} episodes.")]
-    start, end = min(span.start for span in whole.spans), max(span.end for span in whole.spans)
+    start = min(span.start for span in whole.spans)
+    end = max(span.end for span in whole.spans)
     return _picture(whole, heading, remarks, start, end, _RUN_SCALE)
 
 
@@ -98,7 +102,8 @@ def _picture(
                 bar, written = _bar(span, kind, x(span.start), x(span.end), top + _ROW * number, start, written)
                 parts.append(bar)
     for two in _both_held(record):
-        left, right = x(two.start), x(two.end)
+        left = x(two.start)
+        right = x(two.end)
         told = f"two gateways have {escape(two.what)} for {two.ms:.1f} ms"
         parts.append(
             f'<rect class="two" x="{left:.1f}" y="{top}" width="{max(right - left, 1.5):.1f}" '
@@ -154,7 +159,8 @@ def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float,
 
     :param written: how far it had.
     """
-    text, css = span.what, kind
+    text = span.what
+    css = kind
     if kind == "role":
         css = span.what if span.what in ("active", "passive") else "other"
         text = f"{span.what} {span.more['term']}" if span.what == "active" else span.what

@@ -76,7 +76,8 @@ def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
     stalled = _stalled(record)
     allowed = bound(kinds, at_active, stalled, ArbiterUse(record.episode.more.get("arbiter", ArbiterUse.NONE)))
     since = max((fault.end for fault in faults), default=record.episode.start)
-    two_ms, left_ms = _two_ms(record), _two_ms(record, since)
+    two_ms = _two_ms(record)
+    left_ms = _two_ms(record, since)
     if NOBODY_SERVES & set(kinds):
         counted_from = _both_started(record, since)
     else:
@@ -257,6 +258,7 @@ def title(record: Record) -> str:
 
 def named(fault: Span) -> str:
     """Return a fault with the gateway that it struck, and what was refused."""
-    gateway, on = fault.more.get("gateway"), fault.more.get("on")
+    gateway = fault.more.get("gateway")
+    on = fault.more.get("on")
     more = " ".join(str(fault.more.get(each) or "")[:80] for each in ("struck", "refused")).strip()
     return f"{fault.what} ({f'{gateway}, {on}' if gateway else 'both'}) {more}".rstrip()

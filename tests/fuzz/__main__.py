@@ -42,7 +42,8 @@ class _Session:
 
             self.target = load(name)
         self.runner = Runner(self.target)
-        self._directory, self._report = directory, report
+        self._directory = directory
+        self._report = report
         self._began = self._saved_at = time.monotonic()
         self._until = self._began + seconds
         self._crashes: dict[str, str] = {}
@@ -79,9 +80,11 @@ class _Session:
 
     def _keep(self, data: bytes, error: Exception) -> None:
         cause = error.__cause__ or error
-        place, trace = "", cause.__traceback__
+        place = ""
+        trace = cause.__traceback__
         while trace is not None:
-            place, trace = f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}", trace.tb_next
+            place = f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}"
+            trace = trace.tb_next
         key = f"{type(cause).__name__} at {place}: {error}"
         if key not in self._crashes:
             path = self._directory / f"crash-{hashlib.sha256(data).hexdigest()[:16]}"

@@ -131,7 +131,8 @@ def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, long
 
 def _written(value: Any, longest: int) -> bytes:
     """Write JSON, as far as it is needed: what holds the same long list many times would fill the memory."""
-    parts, size = [], 0
+    parts = []
+    size = 0
     for part in json.JSONEncoder().iterencode(value):
         parts.append(part)
         size += len(part)

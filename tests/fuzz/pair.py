@@ -13,16 +13,17 @@ from unittest import mock
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
 from flask_hsmx_cluster.notify.manager import MAX_REPORTED, MAX_TAKEN
 from flask_hsmx_cluster.notify.message import Notice
-from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.pppoe.config import MAX_CONNECTIONS
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 from flask_hsmx_cluster.replication import preflight as replication_preflight
 from flask_hsmx_cluster.replication.manager import CREDENTIALS
+from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
 from flask_hsmx_cluster.settings.revisions import MAX_LINEAGE, Revision
 from tests.unit.gateways import World, in_memory, without_real_links
@@ -82,7 +83,8 @@ class FuzzPair:
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
         patch.setattr("flask_hsmx_cluster.linux.nftables.ruleset", _no_ruleset)
         self._root = self._stack.enter_context(in_memory())
-        self._formed, self._number = formed, 0
+        self._formed = formed
+        self._number = 0
         self._begin()
         if formed:
             self.world.form()
@@ -98,7 +100,8 @@ class FuzzPair:
         self.world = World(self.place, self.replicators)
         for name, gateway in self.world.gateways.items():
             (self.place / name / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-            service, config = gateway.service, gateway.config
+            service = gateway.service
+            config = gateway.config
             files = Files((Tree("portal", "/srv/portal"),))
             object.__setattr__(config, "files", files.to_json())
             side = FilesManager(service._cluster, service._rpc, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
@@ -123,8 +126,8 @@ class FuzzPair:
     def renew(self) -> None:
         """Start both agents anew on what they had in the beginning."""
         for gateway in self.world.gateways.values():
-            if gateway.service._data_admin is not None:
-                gateway.service._data_admin._bulk.stop()
+            if gateway.agent.get(DataAdmin) is not None:
+                gateway.agent.get(DataAdmin)._bulk.stop()
             gateway.store.close()
         if self._number > 1:
             shutil.rmtree(self.place)
@@ -132,8 +135,10 @@ class FuzzPair:
         self._begin()
         if self._formed:
             self._share()
-            self.world.a.heartbeat.role, self.world.b.heartbeat.role = "active", "passive"
-        self._changes, self._dump = ("", -1), {}
+            self.world.a.heartbeat.role = "active"
+            self.world.b.heartbeat.role = "passive"
+        self._changes = ("", -1)
+        self._dump = {}
 
     def close(self) -> None:
         """Let go of everything."""
@@ -144,7 +149,7 @@ class FuzzPair:
 
     def stored(self, *but: str, gateway: str = "A") -> Hashable:
         """Return what a gateway has stored, without some tables."""
-        connection: Any = self.world.gateways[gateway].store._engine.raw_connection().driver_connection
+        connection: Any = self.world.gateways[gateway].store.file._engine.raw_connection().driver_connection
         if (gateway, connection.total_changes) != self._changes:
             names = [name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
             self._dump = {name: tuple(connection.execute(f"SELECT * FROM {name}")) for name in names}
@@ -156,18 +161,18 @@ class FuzzPair:
     @property
     def ids(self) -> tuple[str, str]:
         """Return both node ids."""
-        return self.world.a.service._cluster.node_id, self.world.b.service._cluster.node_id
+        return self.world.a.agent.cluster.node_id, self.world.b.agent.cluster.node_id
 
     def sealed(self, payload: bytes) -> bytes:
         """Return a request of B to A, sealed with the cluster's key for A's present incarnation."""
         own, other = self.ids
-        receiver = self.world.a.service._rpc._receiver_of(own)
+        receiver = self.world.a.agent.rpc._receiver_of(own)
         return seal_request(self.world.b.store.keys()[0], other, own, receiver.incarnation, payload)[0]
 
     def ask_a(self, payload: bytes) -> Any:
         """Let B ask A for anything; return what A answers."""
         own, other = self.ids
-        rpc = self.world.a.service._rpc
+        rpc = self.world.a.agent.rpc
         incarnation = rpc._receiver_of(own).incarnation
         data, request = seal_request(self.world.b.store.keys()[0], other, own, incarnation, payload)
         answer = self.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])["message"]
@@ -175,7 +180,7 @@ class FuzzPair:
 
     def sealed_answer(self, request: bytes, answer: bytes) -> bytes:
         """Return an answer of B to a request of A."""
-        rpc = self.world.b.service._rpc
+        rpc = self.world.b.agent.rpc
         receiver = rpc._receiver_of(self.ids[1])
         opened = receiver.open_request(request, self.world.b.store.keys())
         return receiver.seal_challenge(opened) if opened.stale else receiver.seal_answer(opened, answer)
@@ -215,25 +220,28 @@ class FuzzPair:
         return payload
 
     def _names(self) -> dict[bytes, bytes]:
-        heads, (own, other) = self.world.a.store.heads(), self.ids
+        revision_state = self.world.a.store.revision_state()
+        (own, other) = self.ids
         found = {b"@A": own, b"@B": other}
-        if heads is not None:
-            found |= {b"@HEAD": heads.applied.digest, b"@CLUSTER": heads.applied.settings.cluster_id}
-            if heads.prepared is not None:
-                found[b"@PREPARED"] = heads.prepared.digest
+        if revision_state is not None:
+            found |= {b"@HEAD": revision_state.applied.digest, b"@CLUSTER": revision_state.applied.settings.cluster_id}
+            if revision_state.prepared is not None:
+                found[b"@PREPARED"] = revision_state.prepared.digest
         return {name: value.encode() for name, value in found.items()}
 
     def check_bounds(self) -> None:
         """Raise :class:`Broken` if gateway A remembers more of what it was told than it should."""
         service = self.world.a.service
-        rpc, notifier, heads = service._rpc, service._notifier, service._cluster.heads()
+        rpc = service._rpc
+        notifier = service._notifier
+        revision_state = service._cluster.revision_state()
         for what, size, most in (
             ("incarnations", len(rpc._incarnations), 1),
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
             ("news", len(notifier._taken), MAX_TAKEN),
             ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED),
             ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
-            ("forebears", len(heads.lineage) if heads else 0, MAX_LINEAGE),
+            ("forebears", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
         ):
             if size > most:
                 raise Broken(f"{size} {what} of the other gateway are remembered, {most} should be")
@@ -263,7 +271,8 @@ def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
 
 def _jobs(service: Any) -> list[Any]:
     revisions = service._revisions
-    own, other = service._cluster.node_id, service._rpc.peer().node_id
+    own = service._cluster.node_id
+    other = service._rpc.peer().node_id
     ask = service._rpc.ask
 
     def edit(**how: Any) -> None:

@@ -88,7 +88,8 @@ class Runner:
     def __post_init__(self) -> None:
         self._log = logging.getLogger("flask_hsmx_cluster")
         self._log.addHandler(self._apologies)
-        self._propagated, self._log.propagate = self._log.propagate, False
+        self._propagated = self._log.propagate
+        self._log.propagate = False
         self._level = self._log.level
         self._log.setLevel(logging.ERROR)  # whatever is shown of it
 
@@ -97,7 +98,8 @@ class Runner:
 
         :raises Broken: a promise was not kept.
         """
-        target, self._apologies.last = self.target, None
+        target = self.target
+        self._apologies.last = None
         before = target.state()
         began = time.thread_time()
         taken = target.take(data)

@@ -99,7 +99,8 @@ def test_a_promise_that_is_not_kept_is_found(faulty: Runner, data: bytes) -> Non
 
 
 def test_what_one_target_was_given_can_be_timed_on_a_new_one() -> None:
-    given, new = targets.load("peer_message"), Runner(targets.load("peer_message"))
+    given = targets.load("peer_message")
+    new = Runner(targets.load("peer_message"))
     try:
         for data in given.seeds()[:3]:
             new.run(data)
@@ -121,7 +122,8 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stderr[-2000:]
     told = json.loads(report.read_text())
-    assert told["executions"] > 0 and told["crashes"] == {}
+    assert told["executions"] > 0
+    assert told["crashes"] == {}
     assert 0 < told["longest_ms"] < 1000 * MAX_S
 
 

@@ -14,7 +14,8 @@ from .target import Runner
 from .targets import load
 
 #: Inputs that are timed again, and how often each: its median counts.
-INPUTS, TIMES = 30, 9
+INPUTS = 30
+TIMES = 9
 
 
 def main(name: str, slowest: Path, report: Path) -> None:

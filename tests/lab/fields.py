@@ -31,9 +31,12 @@ class Field:
     """One field of one row on both gateways."""
 
     def __init__(self, table: dict[str, Any], name: str, kind: str, type_name: str, condition: str) -> None:
-        self.table, self.name, self.kind = table["name"].removeprefix("public."), name, kind
+        self.table = table["name"].removeprefix("public.")
+        self.name = name
+        self.kind = kind
         self.key = [field["name"] for field in table["fields"] if field["key"]]
-        self._type, self._condition = type_name, condition
+        self._type = type_name
+        self._condition = condition
 
     def __repr__(self) -> str:
         return f"{self.table}.{self.name} ({self.kind})"

@@ -36,14 +36,16 @@ def register(cluster: HSMXCluster) -> None:
     def python_last(change: RoleChange) -> None:
         note(change)
 
-    directory, name = Path(os.environ["LAB_RECORD"]).parent, os.environ["HSMX_CLUSTER_NODE_NAME"]
+    directory = Path(os.environ["LAB_RECORD"]).parent
+    name = os.environ["HSMX_CLUSTER_NODE_NAME"]
     command = ["/usr/bin/test", "!", "-e", str(directory / f"broken-{name}")]
     cluster.health_check("card", command, every_s=0.3, moves_role=True)
 
 
 def note(change: RoleChange) -> None:
     """Write it down, with what only an app knows."""
-    assert current_app.secret_key and change.reason
+    assert current_app.secret_key
+    assert change.reason
     lines = Path("/proc/self/status").read_text().splitlines()
     capabilities = next(line.split()[1] for line in lines if line.startswith("CapEff"))
     what = f"python:{change.step}:{change.role}:{change.term}:{int(capabilities, 16)}"

@@ -124,7 +124,8 @@ class Writers:
                         while not self._ended.is_set():
                             self.acknowledged.append(sell(connection))
                             now = time.monotonic()
-                            self.longest_s, last = max(self.longest_s, now - last), now
+                            self.longest_s = max(self.longest_s, now - last)
+                            last = now
                             self._ended.wait(PAUSE_S)
                 except psycopg.Error:
                     time.sleep(0.005)

@@ -17,10 +17,13 @@ from sample_app.machines import APP, Machines
 from .hotel import connect, in_order, sell, vouchers, wait_until
 from .pages import Page, Visitor
 
-CLUSTER, FIREWALL, SETTINGS = "/network/cluster/", "/system/firewall", "/network/settings"
+CLUSTER = "/network/cluster/"
+FIREWALL = "/system/firewall"
+SETTINGS = "/network/settings"
 VIRTUAL_IP = Lab.virtual_ip
 ENDS = MappingProxyType({"sync": "sync0", "backup": "backup0", "service": "lan0"})
-BEFORE, SINCE = "5.2.02", "5.2.03"
+BEFORE = "5.2.02"
+SINCE = "5.2.03"
 
 
 @dataclass
@@ -51,7 +54,8 @@ class Pair:
     """A formed pair and its visitors."""
 
     def __init__(self, lab: Lab, machines: Machines) -> None:
-        self.lab, self.machines = lab, machines
+        self.lab = lab
+        self.machines = machines
         self.visitors = {gateway.name: Visitor(lab.client, address(gateway, "lan0")) for gateway in lab.gateways}
         self.forming = Forming()
 
@@ -151,7 +155,8 @@ def version(number: str) -> dict[str, str]:
 
 
 def _form(pair: Pair) -> None:
-    lab, seen = pair.lab, pair.forming
+    lab = pair.lab
+    seen = pair.forming
     seen.alone = roles(lab)
     _create_with(pair, lambda page: seen.bare.append(page))
     for gateway in lab.gateways:

@@ -12,7 +12,8 @@ from .manual_pair import CLUSTER, VIRTUAL_IP, Pair, address
 from .pages import Page
 from .wire import Visitor, fingerprint, read
 
-CERTIFICATES, GUIDE = "/system/certificates", f"{CLUSTER}renewal"
+CERTIFICATES = "/system/certificates"
+GUIDE = f"{CLUSTER}renewal"
 
 
 @dataclass
@@ -69,11 +70,13 @@ def renew(pair: Pair) -> Renewal:
     with Visitor(pair.lab.client, VIRTUAL_IP) as guests:
         pair.open(second, GUIDE).press("Start: Renew the certificates")
         seen.new[first.name] = install(pair, first)
-        seen.installed, seen.too_early = shown(pair), offers_fail_over(pair.open(second, GUIDE))
+        seen.installed = shown(pair)
+        seen.too_early = offers_fail_over(pair.open(second, GUIDE))
         pair.machines.reboot(first)
         seen.active.append(pair.both()[0])
         wait_until(lambda: offers_fail_over(pair.open(second, GUIDE)), lambda: pair.open(second, GUIDE).text)
-        seen.rebooted, seen.offered = shown(pair), True
+        seen.rebooted = shown(pair)
+        seen.offered = True
         page = pair.open(second, GUIDE).follow("Fail over …").press("Fail over")
         assert "is active now" in page.text, page.text
         seen.active.append(pair.both()[0])
@@ -81,7 +84,8 @@ def renew(pair: Pair) -> Renewal:
         pair.machines.reboot(second)
         seen.active.append(pair.both()[0])
         wait_until(lambda: "Done: both gateways serve" in pair.open(first, GUIDE).text)
-    seen.done, seen.guests = shown(pair), guests.seen
+    seen.done = shown(pair)
+    seen.guests = guests.seen
     seen.said = pair.open(first, GUIDE).text
     pair.open(first, GUIDE).press("Close")
     return seen

@@ -20,7 +20,9 @@ class Element:
     """An element of a page."""
 
     def __init__(self, tag: str, attributes: dict[str, str], parent: Element | None = None) -> None:
-        self.tag, self.attributes, self.parent = tag, attributes, parent
+        self.tag = tag
+        self.attributes = attributes
+        self.parent = parent
         self.content: list[Element | str] = []
 
     def __getitem__(self, name: str) -> str:
@@ -80,7 +82,9 @@ class Page(Element):
 
     def __init__(self, visitor: Visitor, url: str, status: int, source: str) -> None:
         super().__init__("", {})
-        self.url, self.status, self._visitor = url, status, visitor
+        self.url = url
+        self.status = status
+        self._visitor = visitor
         _Reader(self).feed(source)
 
     def follow(self, text: str) -> Page:
@@ -146,7 +150,8 @@ class Visitor:
     """A person at a machine, signed in to the sample firmware behind an address."""
 
     def __init__(self, machine: Namespace, address: str) -> None:
-        self._machine, self._base = machine, f"http://{address}"
+        self._machine = machine
+        self._base = f"http://{address}"
         self._opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(CookieJar()))
         page = self.open("/login").press("Log in", user="admin", password="admin")
         assert page.url == f"{self._base}/", page.text

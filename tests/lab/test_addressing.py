@@ -23,9 +23,13 @@ from sample_app.lab import Lab
 
 from .hotel import wait_until
 
-OWN, VIRTUAL_IP, GUEST = "192.0.2.2", "192.0.2.1", "192.0.2.9"
-ROUTER, FOREIGN = "10.5.0.1", "172.16.0.1"
-ROUTER6, FOREIGN6 = "2001:db8:5::1", "2001:db8:5::77"
+OWN = "192.0.2.2"
+VIRTUAL_IP = "192.0.2.1"
+GUEST = "192.0.2.9"
+ROUTER = "10.5.0.1"
+FOREIGN = "172.16.0.1"
+ROUTER6 = "2001:db8:5::1"
+FOREIGN6 = "2001:db8:5::77"
 ONLY_GUESTS = "table inet firmware { chain input { type filter hook input priority 0; policy drop; %s; }; }"
 
 

@@ -14,15 +14,17 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.heartbeat.announcements import PortFrames
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.heartbeat.startup import TermMemory
-from flask_hsmx_cluster.heartbeat.topology import Key, Membership
+from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
 from sample_app.lab import Lab
 
-A, B = "a" * 32, "b" * 32
+A = "a" * 32
+B = "b" * 32
 SETTINGS = Settings(
     "c" * 32,
     (Node(A, "gateway-a"), Node(B, "gateway-b")),

@@ -27,7 +27,9 @@ from .hotel import needs_postgres
 pytestmark = needs_postgres
 
 #: The agent of the active gateway is killed, a cable is pulled, and both at once; the seed draws short ones.
-SEED, KINDS, EPISODES = 924, ("kill_agent", "pull_sync"), 3
+SEED = 924
+KINDS = ("kill_agent", "pull_sync")
+EPISODES = 3
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +73,8 @@ def test_a_few_seeded_faults(place: Site, tmp_path: Path) -> None:
         broken = [each for each in judge(record).violations if each.invariant != "none"]
         assert not broken, [span for span in record.spans if span.lane.startswith(("fault", "role", "held"))]
         assert seen_active(record) and seen_held(record), "the watchers saw the pair"
-    assert place.acknowledged > 100 and place.lost(everything=True) == []
+    assert place.acknowledged > 100
+    assert place.lost(everything=True) == []
     assert ET.fromstring(draw_run(records, "smoke")).tag.endswith("svg")
     assert "gthread.py" in known(place.lab.a), "what is kept of a pair that breaks says where the threads are"
 

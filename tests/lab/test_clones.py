@@ -66,7 +66,9 @@ def test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone(lab
         assert lab.a.role() == "active"
         lab.faults.power_off(lab.a)
         assert not within(0.5, lambda: "active" in (lab.b.role(), copy.role()))
-        assert not lab.b.holds(lab.virtual_ip) and not copy.holds(lab.virtual_ip)
+        assert not lab.b.holds(lab.virtual_ip)
+        assert not copy.holds(lab.virtual_ip)
     assert within(10, lambda: lab.b.role() == "active"), lab.b.log("agent")[-2000:]
     lab.faults.power_on(lab.a)
-    assert wait_for_roles(lab) is lab.b and roles(lab) == {"a": "passive", "b": "active"}
+    assert wait_for_roles(lab) is lab.b
+    assert roles(lab) == {"a": "passive", "b": "active"}

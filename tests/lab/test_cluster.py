@@ -29,7 +29,8 @@ from ..fuzz.targets.frame import arp
 from ..waiting import within
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
-LEASE_S, MARGIN_S = 2.0, 1.25
+LEASE_S = 2.0
+MARGIN_S = 1.25
 
 
 @pytest.fixture
@@ -383,7 +384,8 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         time.sleep(0.5)
     time.sleep(1)
     genuine_before = lab.a.call("status")["counters"]["sent"]
-    before, memory = lab.b.call("status"), _rss_kb(lab.b)
+    before = lab.b.call("status")
+    memory = _rss_kb(lab.b)
     last = last_event(lab.b)
     sent = 0
     while sent < 100_000 or _refused(lab.b.call("status")) - _refused(before) < 50_000:  # a busy kernel drops some
@@ -392,7 +394,8 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
             sent += volley(25)
             time.sleep(0.006)
     time.sleep(0.5)
-    after, grown_kb = lab.b.call("status"), _rss_kb(lab.b) - memory
+    after = lab.b.call("status")
+    grown_kb = _rss_kb(lab.b) - memory
     for wire in wires.values():
         wire.close()
     refused = {

@@ -67,7 +67,8 @@ def test_open_connections_survive(lab: Lab, how: str) -> None:
     survived, _ = move(lab, active, how)
     assert survived
     commit = shown_of(wait_for_roles(lab), "conntrack")["last_commit"]
-    assert commit and commit["took_ms"] > 0
+    assert commit
+    assert commit["took_ms"] > 0
 
 
 def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
@@ -80,7 +81,8 @@ def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
             assert within(10, lambda: other.role() == "active" and other.holds(lab.wan_ip))
             at = time.monotonic()
             silent.speak_from_outside()
-            assert silent.survived(at) and busy.survived(at)
+            assert silent.survived(at)
+            assert busy.survived(at)
         finally:
             lab.faults.thaw_agent(active)
 

@@ -80,7 +80,8 @@ def test_power_off_under_load_loses_nothing_that_was_acknowledged(lab: Lab, acti
         lab.faults.power_off(active)
         wait_until(lambda: survivor.role() == "active")
         wait_until(lambda: len(writers.acknowledged) > before + 50)
-    assert before > 50 and len(writers.acknowledged) == len(set(writers.acknowledged))
+    assert before > 50
+    assert len(writers.acknowledged) == len(set(writers.acknowledged))
     assert set(writers.acknowledged) <= vouchers(survivor)
     assert not synchronous(survivor), "nobody to wait for"
 
@@ -102,7 +103,8 @@ def test_a_passive_that_is_lost_holds_up_nobody_for_long(lab: Lab, active: Gatew
         before = len(writers.acknowledged)
         lab.faults.power_off(lab.other(active))
         wait_until(lambda: len(writers.acknowledged) > before + 200)
-    assert active.role() == "active" and not synchronous(active)
+    assert active.role() == "active"
+    assert not synchronous(active)
     kinds = [event["kind"] for event in active.call("events", limit=20)["events"]]
     assert "degraded" in kinds
 
@@ -132,7 +134,8 @@ def test_both_are_written_to_while_isolated_and_nothing_is_lost(lab: Lab, active
         with connect(active) as here, connect(other) as there:
             wait_until(lambda: writable(there))
             wait_until(lambda: writable(here))
-            ours, theirs = {sell(here) for _ in range(5)}, {sell(there) for _ in range(7)}
+            ours = {sell(here) for _ in range(5)}
+            theirs = {sell(there) for _ in range(7)}
     finally:
         faults.isolate(on=False)
         for cable in ("sync", "backup"):
@@ -141,7 +144,8 @@ def test_both_are_written_to_while_isolated_and_nothing_is_lost(lab: Lab, active
     yields = lab.other(stays)
     wait_until(lambda: synchronous(stays))
     kept, lost = (ours, theirs) if stays is active else (theirs, ours)
-    assert kept <= vouchers(stays) and kept <= vouchers(yields)
+    assert kept <= vouchers(stays)
+    assert kept <= vouchers(yields)
     assert not lost & vouchers(stays) or lost == kept, "numbers are not used on both"
     waiting = yields.cli("database", "quarantine")
     assert {int(row["key"]["id"]) for row in waiting["rows"] if row["table_name"] == "voucher"} == lost
@@ -151,4 +155,5 @@ def test_both_are_written_to_while_isolated_and_nothing_is_lost(lab: Lab, active
     assert lost <= vouchers(stays)
     wait_until(lambda: lost <= vouchers(yields))
     assert yields.cli("database", "quarantine")["total"] == 0
-    assert stays.cli("verify")["equal"] and yields.cli("verify")["equal"]
+    assert stays.cli("verify")["equal"]
+    assert yields.cli("verify")["equal"]

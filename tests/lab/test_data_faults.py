@@ -82,7 +82,8 @@ def test_postgresql_killed_on_the_passive(lab: Lab, active: Gateway) -> None:
 
 def test_disk_full_on_the_active(lab: Lab, active: Gateway) -> None:
     active.cli("failover")  # a person has looked: the next move for health need not wait
-    survivor, active = active, in_order(lab)
+    survivor = active
+    active = in_order(lab)
     with Writers(lab) as writers:
         more(writers)
         lab.faults.fill_disk(active)
@@ -191,7 +192,8 @@ def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, ac
 @pytest.mark.thorough
 def test_a_database_that_was_put_back_to_an_earlier_state(lab: Lab, active: Gateway) -> None:
     """A restored snapshot lacks the writes that both have confirmed since, and must not serve (``back_in_time``)."""
-    restored, other = lab.other(active), active
+    restored = lab.other(active)
+    other = active
     data = restored.postgres_in_place().data
     lab.faults.power_off(restored)
     saved = restored.directory / "saved"

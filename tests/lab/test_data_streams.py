@@ -39,7 +39,8 @@ def report(gateway: Gateway) -> StreamReport:
 
 def streams_work(lab: Lab, active: Gateway, since: float = 0.0) -> bool:
     """Return whether both streams have delivered since a boot time, and the passive gateway could send them too."""
-    here, there = report(active), report(lab.other(active))
+    here = report(active)
+    there = report(lab.other(active))
     delivered = all(each.keeps_up and (each.delivered_at or 0) > since for each in here.deliveries)
     standing_by = there.observed_at > since and all(each.has_slot for each in there.deliveries)
     return delivered and standing_by and not here.altered and not there.altered

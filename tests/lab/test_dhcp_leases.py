@@ -22,7 +22,10 @@ from .hotel import wait_until
 MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2]
 #: With one address in the pool, a server that has lost the lease gives it away again.
 POOL = "10.5.1.1"
-DISCOVER, OFFER, REQUEST, ACK = 1, 2, 3, 5
+DISCOVER = 1
+OFFER = 2
+REQUEST = 3
+ACK = 5
 PROGRAMS = {"kea": "kea-dhcp4", "dnsmasq": "dnsmasq"}
 
 
@@ -84,7 +87,8 @@ def leases_of(gateway: Gateway) -> str:
 def test_a_lease_outlives_its_gateway(server: str) -> None:
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")
-    guest, newcomer = "02:00:00:00:77:01", "02:00:00:00:77:02"
+    guest = "02:00:00:00:77:01"
+    newcomer = "02:00:00:00:77:02"
     with Lab(sync="switch", backup="switch", lans=2) as lab:
         for gateway in lab.gateways:
             declare(gateway, server, lab.directory / f"dhcp-{gateway.name}.conf")

@@ -141,7 +141,8 @@ def test_what_never_leaves_a_gateway_and_what_is_dangerous(lab: Lab) -> None:
     wait_until(lambda: {"last", "tool", "again"} <= names(lab.b), lambda: why(lab))
     wait_alike(lab)
     assert not {name for name in names(lab.b) if "secret" in (tree(lab.b) / name).read_bytes().decode("latin-1")}
-    assert not (tree(lab.b) / "passwd").is_symlink() and not (tree(lab.b) / "pipe").exists()
+    assert not (tree(lab.b) / "passwd").is_symlink()
+    assert not (tree(lab.b) / "pipe").exists()
     assert (tree(lab.b) / "tool").stat().st_mode & 0o7000 == 0
     assert (tree(lab.b) / "server.pem").read_bytes() == b"b's certificate"
     wait_until(lambda: shown(lab.a)["left_out"] == 3, lambda: why(lab))
@@ -162,7 +163,8 @@ def test_a_closed_port_is_an_alarm_until_the_change_has_arrived(lab: Lab) -> Non
 
 def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:
     wait_alike(lab)
-    key, hosts = lab.b.state / "files" / "key", lab.b.state / "files" / "known_hosts"
+    key = lab.b.state / "files" / "key"
+    hosts = lab.b.state / "files" / "known_hosts"
     options = [f"UserKnownHostsFile={hosts}", "BatchMode=yes", "IdentitiesOnly=yes", "GlobalKnownHostsFile=/dev/null"]
     ssh = ["ssh", "-F", "none", "-i", str(key), *(f"-o{one}" for one in options)]
     host = lab.a.address("sync0").split("/")[0]
@@ -179,7 +181,9 @@ def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:
     run(lab.b.namespace, "rsync", "-r", "-e", " ".join(ssh), f"hsmx-cluster@{host}::portal/way/", f"{out}/")
     assert not (out / "today").exists(), "no link leads to what is never sent"
     run(lab.b.namespace, "rsync", "-r", "-e", " ".join(ssh), f"hsmx-cluster@{host}::portal/", f"{out}/")
-    assert (out / "last").exists() and not (out / "Key.PEM").exists() and not (out / "backup").exists()
+    assert (out / "last").exists()
+    assert not (out / "Key.PEM").exists()
+    assert not (out / "backup").exists()
     put(lab.b.directory / "evil", b"evil")
     run(lab.b.namespace, "rsync", "-e", " ".join(ssh), str(lab.b.directory / "evil"), f"hsmx-cluster@{host}::portal/")
     assert not (tree(lab.a) / "evil").exists()

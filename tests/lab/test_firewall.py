@@ -29,7 +29,8 @@ table inet filter {
     }
 }
 """
-TCP, UDP = (22, 80, 443, 873, 5432), (5555, 3780)
+TCP = (22, 80, 443, 873, 5432)
+UDP = (5555, 3780)
 NEEDED = {
     "5.2.02": {80, 873, 5432, 5555, 3780},
     "5.2.03": {80, 22, 5432, 5555, 3780},
@@ -71,7 +72,8 @@ class Listening:
             try:
                 sender.connect((target, port))
                 if kind == socket.SOCK_DGRAM:
-                    own, there = sender.getsockname(), self._udp[port]
+                    own = sender.getsockname()
+                    there = self._udp[port]
                     sender.send(b"are you there")
                     there.settimeout(0.05)
                     while True:  # the datagram arrives, or the answer that it was refused
@@ -208,7 +210,9 @@ def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
         (found,) = pair.a.call("firewall")["findings"]
     finally:
         pair.a.namespace.run("nft", "delete", "table", "inet", "wide")
-    assert found["key"] == "firewall_range" and "22/tcp (files)" in found["text"] and "10.99.0.0/24" in found["text"]
+    assert found["key"] == "firewall_range"
+    assert "22/tcp (files)" in found["text"]
+    assert "10.99.0.0/24" in found["text"]
     assert "10.99.0.2, 10.98.0.2, 10.0.0.2" in found["remedy"]
 
 
@@ -217,8 +221,11 @@ def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
 def test_our_own_table_comes_back_and_goes_with_the_cluster(pair: Lab) -> None:
     wait_for_roles(pair)
     for gateway in pair.gateways:
-        mine, other = table(gateway, TABLE), pair.other(gateway).address("sync0").partition("/")[0]
-        assert other in mine and "tcp dport 5432 drop" in mine and "udp dport 5555 drop" in mine
+        mine = table(gateway, TABLE)
+        other = pair.other(gateway).address("sync0").partition("/")[0]
+        assert other in mine
+        assert "tcp dport 5432 drop" in mine
+        assert "udp dport 5555 drop" in mine
     pair.a.namespace.run("nft", "delete", "table", "inet", TABLE)
     wait_until(lambda: bool(table(pair.a, TABLE)))
     wait_until(lambda: "firewall_restored" in {one["kind"] for one in pair.a.call("events", limit=20)["events"]})

@@ -57,7 +57,8 @@ def test_an_address_that_a_machine_has_is_refused(lab: Lab) -> None:
 
 
 def test_leaving_and_joining_again(lab: Lab) -> None:
-    ends, address = ends_of(lab.b), ends_of(lab.a)["sync"]["address"].split("/")[0]
+    ends = ends_of(lab.b)
+    address = ends_of(lab.a)["sync"]["address"].split("/")[0]
     assert lab.b.call("leave") == {"left": True, "peer_informed": True}
     assert roles(lab) == {"a": "active", "b": "standalone"}
     code = lab.a.call("pairing_code")["code"]
@@ -87,4 +88,5 @@ def test_the_active_hands_over_before_it_leaves(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     assert lab.a.call("leave")["peer_informed"]
     assert roles(lab) == {"a": "standalone", "b": "active"}
-    assert not lab.a.holds(lab.virtual_ip) and lab.b.holds(lab.virtual_ip)
+    assert not lab.a.holds(lab.virtual_ip)
+    assert lab.b.holds(lab.virtual_ip)

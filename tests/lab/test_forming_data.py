@@ -12,7 +12,7 @@ from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import Gateway, Lab
 from sample_app.lab.postgres import MIN_VERSION, binaries
 
-from .test_data import connect
+from .hotel import connect
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
@@ -57,7 +57,8 @@ def refused(lab: Lab, code: str) -> dict[str, dict[str, Any]]:
     address = lab.a.address("sync0").split("/")[0]
     with pytest.raises(ChecksFailed) as error:
         lab.b.call("join", address=address, code=code, ends=ends_of_b(lab))
-    assert lab.a.call("settings") == before and not lab.b.call("settings")["formed"]
+    assert lab.a.call("settings") == before
+    assert not lab.b.call("settings")["formed"]
     with connect(lab.b) as connection:
         assert connection.execute("SELECT to_regnamespace('hsmx_cluster')").fetchone() == (None,)
     return {finding.key: finding.as_dict() for finding in error.value.findings if finding.blocking}
@@ -88,12 +89,14 @@ def test_what_does_not_fit_is_refused_and_what_fits_is_formed(lab: Lab) -> None:
     lab.b.start_agent()
     lab.b.wait_until_ready()
     found = refused(lab, code)
-    assert set(found) == {"database_not_shared"} and lab.b.node_name in found["database_not_shared"]["remedy"]
+    assert set(found) == {"database_not_shared"}
+    assert lab.b.node_name in found["database_not_shared"]["remedy"]
     away.rename(credentials)  # noticed without a restart
 
     with changed(lab.b, "ALTER TABLE voucher RENAME TO gone", "ALTER TABLE gone RENAME TO voucher"):
         found = refused(lab, code)
-        assert "table_missing" in found and found["table_missing"]["text"].startswith(f"{lab.b.node_name}: ")
+        assert "table_missing" in found
+        assert found["table_missing"]["text"].startswith(f"{lab.b.node_name}: ")
     with changed(lab.b, "ALTER TABLE voucher RENAME hours TO hour", "ALTER TABLE voucher RENAME hour TO hours"):
         found = refused(lab, code)
         assert "no column hours" in found["schema_column_missing"]["text"]

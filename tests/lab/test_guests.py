@@ -52,7 +52,8 @@ def wait_for_alarm(gateway: Gateway, *words: str) -> None:
 def stays(active: Gateway) -> None:
     term = active.call("status")["node"]["term"]
     time.sleep(WATCH_S)
-    assert active.role() == "active" and active.call("status")["node"]["term"] == term
+    assert active.role() == "active"
+    assert active.call("status")["node"]["term"] == term
 
 
 def by_hand(lab: Lab) -> None:
@@ -112,7 +113,8 @@ def test_what_is_taken_from_the_kernel_comes_back(lab: Lab, machines: Machines) 
     kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
     kernel.run("nft", "delete table inet firmware_portal")
     wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list ruleset"))
-    assert machines.guest is not None and machines.guest.mbit() < UNLIMITED_MBIT
+    assert machines.guest is not None
+    assert machines.guest.mbit() < UNLIMITED_MBIT
 
 
 def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: Lab) -> None:
@@ -176,4 +178,6 @@ def test_dhcp_that_is_broken_on_both_moves_nothing(lab: Lab, machines: Machines)
         wait_for_alarm(active, "offers no address", "does not pass this check either", "fail over manually")
         stays(active)
         assert [one["moves"] for one in active.call("status")["node"]["health"]] == [False]
-    assert machines.guest is not None and not machines.guest.logins_lost and machines.guest.accounted_once()
+    assert machines.guest is not None
+    assert not machines.guest.logins_lost
+    assert machines.guest.accounted_once()

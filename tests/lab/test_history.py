@@ -25,7 +25,8 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
         pinged_ms = pinger.outage_ms(at)
     assert within(TIMEOUT_S, lambda: lab.b.call("history")["lanes"][0]["periods"][-1]["state"] == "off")
     alone = lab.b.call("incident")
-    assert alone["node"] == lab.b.node_name and "unreachable" in alone["problem"]
+    assert alone["node"] == lab.b.node_name
+    assert "unreachable" in alone["problem"]
     assert alone["outage"]["until"] == "announcement"
     print(f"measured {alone['outage']['ms']} ms, a client saw {pinged_ms:.0f} ms")
     assert 0 < alone["outage"]["ms"] < 1000 * (time.monotonic() - began), "it began at the last heartbeat"

@@ -15,11 +15,14 @@ from ..waiting import within
 
 #: What each gateway's own boot script gives lan1, the WAN port here.
 BOOT = {"a": "203.0.113.1/28", "b": "203.0.113.9/28"}
-WAN, WAN6 = "203.0.113.3/28", "2001:db8:9::3/64"
+WAN = "203.0.113.3/28"
+WAN6 = "2001:db8:9::3/64"
 #: Another address in the same network, and the same one with another prefix length.
-LATER, LATER6 = "203.0.113.4/28", "2001:db8:9::3/80"
+LATER = "203.0.113.4/28"
+LATER6 = "2001:db8:9::3/80"
 #: A route of the machine's own through the WAN's network.
-ROUTE, ROUTER = "198.51.100.0/24", "203.0.113.14"
+ROUTE = "198.51.100.0/24"
+ROUTER = "203.0.113.14"
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +63,8 @@ def propose(gateway: Gateway, *interfaces: dict[str, Any], **changes: Any) -> di
 def test_one_gateway_sets_the_other_ones_and_reads_its_kernel(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     answer = propose(lab.a, entry("lan1", {lab.b: [WAN, WAN6]}))
-    assert answer["delivered"] and kernel(lab.b) == sorted([WAN, WAN6])
+    assert answer["delivered"]
+    assert kernel(lab.b) == sorted([WAN, WAN6])
     assert kernel(lab.a) == [BOOT["a"]], "never copied onto the other one"
     told = lab.a.cli("network", "interfaces")
     assert [(one["gateway"], one["present"], one["ok"]) for one in told["read_back"]] == [
@@ -131,7 +135,8 @@ def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) ->
         sweeper.wait_for_replies(time.monotonic())
         assert len(watch.held(active.namespace, lab.virtual_ip)) == 1, "it was never let go"
     assert kernel(active, "lan0") == ["10.0.0.11/24", "fd00:0:0:1::1/64"]
-    assert active.holds(lab.virtual_ip) and active.call("status")["node"]["term"] == before
+    assert active.holds(lab.virtual_ip)
+    assert active.call("status")["node"]["term"] == before
     assert "default via 10.0.0.254" in active.namespace.run("ip", "route")
 
 

@@ -305,7 +305,8 @@ def test_an_outage_is_the_longest_gap_after_the_fault() -> None:
 
 
 def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
-    a, b = lab.a.namespace, lab.b.namespace
+    a = lab.a.namespace
+    b = lab.b.namespace
     addresses = (lab.virtual_ip, lab.virtual_ip6)
 
     def is_seen_released() -> bool:

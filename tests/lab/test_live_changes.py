@@ -16,7 +16,8 @@ from .hotel import connect, hotel, in_order, needs_postgres, sell, vouchers, wai
 
 pytestmark = needs_postgres
 
-OTHER, THIRD = "10.0.0.111", "10.5.0.100"
+OTHER = "10.0.0.111"
+THIRD = "10.5.0.100"
 #: Own addresses that are there beside those of the links in use, as the firmware would have entered them.
 MORE = {
     "sync0": ("10.97.0.{}/24",),

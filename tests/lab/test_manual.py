@@ -42,9 +42,14 @@ from .pages import Visitor
 
 pytestmark = [needs_postgres, pytest.mark.usefixtures("lab")]
 
-PLAN, NETWORKS, PPPOE = "/network/interfaces", f"{CLUSTER}networks", f"{CLUSTER}pppoe"
-SECOND_IP, GUESTS, ALIAS = "10.5.0.100", "10.6.0.1", "10.0.0.7"
-USER, PASSWORD = "hotel@provider.example", "a secret"
+PLAN = "/network/interfaces"
+NETWORKS = f"{CLUSTER}networks"
+PPPOE = f"{CLUSTER}pppoe"
+SECOND_IP = "10.5.0.100"
+GUESTS = "10.6.0.1"
+ALIAS = "10.0.0.7"
+USER = "hotel@provider.example"
+PASSWORD = "a secret"
 #: The manual's list, as the sample firmware's tables.
 LOCAL = {"language", "licence", "performance", "certificate", "firewall_rule", "backup_settings", "backup"}
 
@@ -78,8 +83,10 @@ def test_the_cluster_module_creates_a_high_available_redundant_system(pair: Pair
 def test_both_systems_need_to_be_in_a_healthy_state(pair: Pair) -> None:
     """Both systems need to be in a healthy state when forming them into a cluster."""
     seen = pair.forming
-    assert seen.ill.status == 422 and "Gateway B: PostgreSQL cannot be reached" in seen.ill.text
-    assert "Nothing was changed yet." in seen.ill.text and seen.refused == {"a": "active", "b": "standalone"}
+    assert seen.ill.status == 422
+    assert "Gateway B: PostgreSQL cannot be reached" in seen.ill.text
+    assert "Nothing was changed yet." in seen.ill.text
+    assert seen.refused == {"a": "active", "b": "standalone"}
     assert "This gateway has joined the cluster of Gateway A." in seen.joined.text
 
 
@@ -90,7 +97,8 @@ def test_we_need_to_open_a_few_ports_on_the_firewall(pair: Pair) -> None:
     """In order to properly function we need to open a few ports on the firewall for the other HSMX machine to
     access."""
     seen = pair.forming.closed
-    assert seen.status == 422 and "Nothing was changed yet." in seen.text
+    assert seen.status == 422
+    assert "Nothing was changed yet." in seen.text
     for port in ("TCP port 873", "TCP port 5432", "UDP port 5555"):
         assert f"{port}" in seen.text, seen.text
     assert pair.forming.joined.status == 200, "the same settings, and the ports are open"
@@ -102,7 +110,8 @@ def test_we_refer_to_firewall(pair: Pair) -> None:
     """We refer for more information to Firewall."""
     for gateway in pair.both():
         page = pair.open(gateway).follow("The firewall of this gateway")
-        assert page.url.endswith(FIREWALL) and "Who may speak to this gateway" in page.text
+        assert page.url.endswith(FIREWALL)
+        assert "Who may speak to this gateway" in page.text
         more = {(row[0], row[1]) for row in page.follow("More about these rules").rows()[1:]}
         other = pair.lab.other(gateway)
         assert {(f"{port}/tcp", address(other, "sync0")) for port in (80, 5432)} <= more
@@ -157,7 +166,8 @@ def test_default_firewall_configuration_with_added_cluster_rules(pair: Pair) -> 
         shown = [[cell.text for cell in row.all("td")] for row in part.all("tr")][1:]
         assert {(row[1], row[2]) for row in shown if "not added yet" not in row[4]} == default
         new = {(row[1], row[2]) for row in shown if "not added yet" in row[4]}
-        assert new == {("tcp", "80"), ("tcp", own), ("tcp", "5432"), ("udp", "5555")} and ("tcp", other) not in new
+        assert new == {("tcp", "80"), ("tcp", own), ("tcp", "5432"), ("udp", "5555")}
+        assert ("tcp", other) not in new
         added = {words: ports for words, ports in added.items() if words not in title}
     assert not added
 
@@ -195,7 +205,8 @@ def test_enabling_cluster_mode_is_straight_forward(pair: Pair) -> None:
         (tick,) = [each for each in page.all("input") if each["name"] == "enabled"]
         assert "checked" in tick.attributes
         asked = page.press("Save", enabled=False)
-        assert asked.url.endswith("/leave") and "Leave the cluster?" in asked.text
+        assert asked.url.endswith("/leave")
+        assert "Leave the cluster?" in asked.text
     pair.both()
 
 
@@ -206,7 +217,8 @@ def test_browse_to_network_cluster_settings(pair: Pair) -> None:
         (group,) = [each for each in page.all("div") if [one.text for one in each.all("h2")] == ["Network"]]
         assert "Cluster settings" in [each.text for each in group.all("a")]
         page = page.follow("Cluster settings")
-        assert page.url.endswith(CLUSTER) and "Network / Cluster settings" in page.text
+        assert page.url.endswith(CLUSTER)
+        assert "Network / Cluster settings" in page.text
 
 
 def test_the_configuration_options(pair: Pair) -> None:
@@ -221,11 +233,13 @@ def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
     """virtual ip: Here you can configure virtual IP's, the virtual IP addresses will always be attached to the active
     node so usually a virtual IP should be chosen on the network used to configure the gateway cluster."""
     offered = pair.forming.offered
-    assert offered.value("vip0-port") == "lan0" and "because you reached this page at 10.0.0.1" in offered.text
+    assert offered.value("vip0-port") == "lan0"
+    assert "because you reached this page at 10.0.0.1" in offered.text
     admin = Visitor(pair.lab.client, VIRTUAL_IP)
     for look in (pair.both, pair.fail_over):
         active, passive = look()
-        assert active.holds(VIRTUAL_IP) and not passive.holds(VIRTUAL_IP)
+        assert active.holds(VIRTUAL_IP)
+        assert not passive.holds(VIRTUAL_IP)
         assert f"Served by {name(active)}" in admin.open("/").text
 
 
@@ -234,13 +248,16 @@ def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:
     active, passive = pair.both()
     for wrong, words in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
         page = pair.open(active).press("Save", vip0_address=wrong)
-        assert page.status == 422 and words in page.text and page.value("vip0-address") == wrong
+        assert page.status == 422
+        assert words in page.text
+        assert page.value("vip0-address") == wrong
     assert "lan0" in page.offered("vip0-port")
     assert page.press("Save", vip0_address=f"{VIRTUAL_IP}/24", vip0_port="").status == 422
     pair.save(active, vip0_address="10.0.0.101/24")
     try:
         wait_until(lambda: "10.0.0.101/32" in on_port(active, "lan0"))
-        assert not active.holds(VIRTUAL_IP) and not passive.holds("10.0.0.101")
+        assert not active.holds(VIRTUAL_IP)
+        assert not passive.holds("10.0.0.101")
     finally:
         pair.save(passive, vip0_address=f"{VIRTUAL_IP}/24")
     wait_until(lambda: f"{VIRTUAL_IP}/32" in on_port(active, "lan0"))
@@ -260,7 +277,8 @@ def test_optionally_a_second_virtual_ip(pair: Pair) -> None:
 def test_synchronisation_ip_how_the_two_gateways_can_communicate(pair: Pair) -> None:
     """Synchronisation IP: Here you can configure how the two gateways can communicate with each other."""
     for gateway in pair.both():
-        page, other = pair.open(gateway), pair.lab.other(gateway)
+        page = pair.open(gateway)
+        other = pair.lab.other(gateway)
         assert (page.value("sync-mine-port"), page.value("sync-other-port")) == ("sync0", "sync0")
         assert page.value("sync-mine-address") == gateway.address("sync0")
         assert page.value("sync-other-address") == other.address("sync0")
@@ -334,7 +352,8 @@ def test_network_interface_the_entire_network_configuration_is_shared(pair: Pair
     wait_until(lambda: "10.77.0.0/16 via 10.6.0.9" in active.namespace.run("ip", "route"))
     for gateway in (active, passive):
         shown = pair.open(gateway, NETWORKS).text
-        assert f"{GUESTS}/16" in shown and "10.77.0.0/16" in shown
+        assert f"{GUESTS}/16" in shown
+        assert "10.77.0.0/16" in shown
     assert active.call("settings")["settings"] == passive.call("settings")["settings"]
 
 
@@ -363,7 +382,8 @@ def test_they_are_activate_on_the_primary_node_only(pair: Pair, provider: Concen
     for look in (pair.both, pair.fail_over):
         active, passive = look()
         wait_until(lambda: active.holds(ALIAS) and check.dialled(active))  # noqa: B023
-        assert not passive.holds(ALIAS) and not check.dialled(passive)
+        assert not passive.holds(ALIAS)
+        assert not check.dialled(passive)
 
 
 def test_you_have_to_configure_the_ips_of_the_other_gateway(pair: Pair) -> None:
@@ -375,7 +395,8 @@ def test_you_have_to_configure_the_ips_of_the_other_gateway(pair: Pair) -> None:
     assert address(active, "lan0") in page.value("interfaces-0-mine")
     page = pair.save(active, interfaces_0_other="\n".join([*passive.addresses["lan0"], "10.0.0.22/24"]))
     assert f"lan0: {name(passive)} has" in page.text
-    assert "10.0.0.22/24" in on_port(passive, "lan0") and not active.holds("10.0.0.22")
+    assert "10.0.0.22/24" in on_port(passive, "lan0")
+    assert not active.holds("10.0.0.22")
     page = pair.open(passive, SETTINGS)
     assert "10.0.0.22/24" in page.value("addresses-lan0")
     assert "Set on Cluster settings , for both gateways." in page.text
@@ -399,7 +420,8 @@ def test_a_small_icon_will_try_to_get_the_information_only_when_interface_names_
         assert any(each.text == button and list(each.all("svg")) for each in page.all("button")), "an icon"
         row = next(row for row in range(9) if page.value(f"interfaces-{row}-port") == "lan0")
         page = page.press(button, **{f"interfaces-{row}-other": ""})
-        assert "Filled in:" in page.text and "Nothing is saved yet." in page.text
+        assert "Filled in:" in page.text
+        assert "Nothing is saved yet." in page.text
         filled = {page.value(f"interfaces-{row}-port"): page.value(f"interfaces-{row}-other") for row in range(2)}
         assert set(filled["lan0"].split()) == {one for one in on_port(passive, "lan0") if "fe80" not in one}
         assert filled["dmz0"] == ""
@@ -534,7 +556,8 @@ def test_once_the_machine_accepted_his_certificate_make_your_cluster_fail_over(r
 def test_you_can_now_install_your_certificate_on_the_current_passive_node(renewal: Renewal) -> None:
     """You can now install your certificate on the current passive node."""
     assert renewal.active[2] is renewal.first, "it stays where it is"
-    assert renewal.done == renewal.new and set(renewal.new.values()).isdisjoint(renewal.old.values())
+    assert renewal.done == renewal.new
+    assert set(renewal.new.values()).isdisjoint(renewal.old.values())
     assert "Done: both gateways serve their new certificates." in renewal.said
 
 
@@ -546,7 +569,8 @@ def test_firewall(pair: Pair) -> None:
         page = pair.open(gateway, FIREWALL).press(
             "Add the rule", action="allow", protocol="tcp", port=port, source="10.0.0.9", note=f"mine {port}"
         )
-        assert "The rule is added." in page.text and f"mine {port}" in page.text
+        assert "The rule is added." in page.text
+        assert f"mine {port}" in page.text
         wait_until(lambda: f"dport {port} accept" in kernel_rules(gateway))  # noqa: B023
         pair.settle()
         assert (rows(other, "firewall_rule"), pair.open(other, FIREWALL).text, kernel_rules(other)) == before

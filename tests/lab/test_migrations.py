@@ -20,7 +20,7 @@ from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
 
 from ..migrations import Migrations
-from .test_data import Writers, connect, sell, synchronous, vouchers, wait_until, writable
+from .hotel import Writers, connect, sell, synchronous, vouchers, wait_until, writable
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
@@ -124,7 +124,8 @@ def active(unformed: Lab) -> Gateway:
 def test_passive_first_under_load_stays_confirmed_by_both(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     newest = active.call("events", limit=1)["events"][0]["id"]
     with Writers(lab) as writers:
         wait_until(lambda: len(writers.acknowledged) > 50)
@@ -135,13 +136,15 @@ def test_passive_first_under_load_stays_confirmed_by_both(
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(passive), described(lab))
     assert len(writers.acknowledged) == len(set(writers.acknowledged))
     kinds = {event["kind"] for event in active.call("events", limit=50)["events"] if event["id"] > newest}
-    assert "degraded" not in kinds and synchronous(active)
+    assert "degraded" not in kinds
+    assert synchronous(active)
 
 
 def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     migrate(migrations, active, "2")
     with Writers(lab) as writers:
         for gateway, key in ((passive, "apply_stopped"), (active, "peer_apply_stopped")):
@@ -149,7 +152,8 @@ def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
             wait_until(partial(advises, gateway, key, f"migration on {passive.node_name}"), described(lab))
             assert "colour" in alarms(gateway)[key]["text"]
     missing = set(writers.acknowledged) - vouchers(passive)
-    assert missing <= vouchers(active) and len(missing) > 0
+    assert missing <= vouchers(active)
+    assert len(missing) > 0
     migrate(migrations, passive, "2")
     wait_until(lambda: synchronous(active), described(lab))
     assert set(writers.acknowledged) <= vouchers(passive)
@@ -172,7 +176,8 @@ def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: 
 def test_a_gateway_that_was_left_behind_does_not_begin_to_follow_and_says_why(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     lab.faults.power_off(passive)
     migrate(migrations, active, "3")
     with connect(active) as connection:
@@ -215,7 +220,8 @@ def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
 
 
 def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     passive.call("maintenance", on=True)
     with Writers(lab, count=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 10)
@@ -234,7 +240,8 @@ def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway
 
 @pytest.mark.thorough
 def test_after_a_failed_and_a_killed_command_the_other_gateway_serves(unformed: Lab, active: Gateway) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     release = (*RELEASE, "op.execute(\"UPDATE voucher SET size = size || '!'\")")
     failed = run_command(passive, *release, 'op.execute("SELECT 1 / 0")')
     assert "was not changed" in failed["error"]["remedy"], failed

@@ -20,7 +20,8 @@ from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
 from sample_app.lab import Gateway, Lab, Pinger, neighbour
 from sample_app.lab.namespace import TIMEOUT_S
 
-V4, V6 = "10.0.0.100", "fd00:0:0:1::100"
+V4 = "10.0.0.100"
+V6 = "fd00:0:0:1::100"
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +70,8 @@ def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: L
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports, lease_s=4)
         lease.hold()
-        assert lab.a.holds(V4) and lab.a.holds(V6)
+        assert lab.a.holds(V4)
+        assert lab.a.holds(V6)
         time.sleep(2.0)
         renewed = time.monotonic()
         lease.hold()
@@ -94,7 +96,8 @@ def test_releasing_twice_is_no_failure(lab: Lab) -> None:
         lease.hold()
         lease.release()
         lease.release()
-        assert not lab.a.holds(V4) and not lab.a.holds(V6)
+        assert not lab.a.holds(V4)
+        assert not lab.a.holds(V6)
 
 
 def test_an_address_on_a_port_that_is_gone_says_so(lab: Lab) -> None:

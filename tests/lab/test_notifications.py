@@ -77,7 +77,8 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         lab.start()
         form(lab)
         stack.enter_context(monitor.listening(lab.client, 8080))
-        active, survivor = lab.a, lab.b
+        active = lab.a
+        survivor = lab.b
         held = active.call("settings")
         target = Target("noc", "webhook", "http://10.0.0.50:8080/alarms", password=KEY)
         wanted = {**held["settings"], "notify": [target.as_dict()]}

@@ -33,7 +33,8 @@ def jumbo(lab: Lab) -> None:
 @contextmanager
 def dropping(lab: Lab, what: str, *ports: str) -> Iterator[None]:
     """Let the switch drop packets that come in at some of its ports."""
-    table, hook = f"netdev hole-{ports[0]}", f"type filter hook ingress devices = {{ {', '.join(ports)} }} priority 5"
+    table = f"netdev hole-{ports[0]}"
+    hook = f"type filter hook ingress devices = {{ {', '.join(ports)} }} priority 5"
     lab.switch.run("nft", "-f", "-", stdin=f"table {table} {{\nchain c {{\n{hook}\n{what} drop\n}}\n}}\n")
     try:
         yield

@@ -27,11 +27,14 @@ def test_a_gateways_postgresql_lives_and_dies_with_it() -> None:
         server.start()
         assert boot_id(server) == expected_boot_id(lab.a) != expected_boot_id(lab.b)
         listening = lab.a.namespace.run("ss", "-Hltn", "sport = :5432")
-        assert "10.99.0.1:5432" in listening and "10.98.0.1:5432" in listening and "10.0.0." not in listening
+        assert "10.99.0.1:5432" in listening
+        assert "10.98.0.1:5432" in listening
+        assert "10.0.0." not in listening
         with server.connect() as connection:
             connection.execute("CREATE TABLE t AS SELECT 1")
         lab.faults.power_off(lab.a)
-        assert not server.running() and not server.ready()
+        assert not server.running()
+        assert not server.ready()
         lab.faults.power_on(lab.a, start=False)
         server.start()
         assert boot_id(server) == expected_boot_id(lab.a)

@@ -18,7 +18,8 @@ from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.pppoe_watch import PPPoEWatch
 
-USER, PASSWORD = "hotel@provider.example", 'a "secret" \\ #1'
+USER = "hotel@provider.example"
+PASSWORD = 'a "secret" \\ #1'
 FIBRE = {"name": "fibre", "port": "lan1", "user": USER, "password": PASSWORD}
 
 
@@ -80,7 +81,8 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
     wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
     for gateway in lab.gateways:
         told = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
-        assert "secret" not in told + gateway.log("agent") and not list((gateway.state / "pppoe").glob("*"))
+        assert "secret" not in told + gateway.log("agent")
+        assert not list((gateway.state / "pppoe").glob("*"))
 
 
 @pytest.mark.parametrize(
@@ -114,7 +116,8 @@ def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch
     elif how == "agent killed":
         active.start_agent()
     assert wait_for_roles(lab) is other
-    assert watch.engagements and not watch.overlaps()
+    assert watch.engagements
+    assert not watch.overlaps()
 
 
 def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:

@@ -83,7 +83,8 @@ def test_dhcp(wires: Lab, server: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("address", ["10.0.0.1", "fd00:0:0:1::1"])
 def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, address: str) -> None:
-    a, b = wires.a.namespace, wires.b.namespace
+    a = wires.a.namespace
+    b = wires.b.namespace
     with a.socket(socket.AF_INET6, socket.SOCK_DGRAM) as hanging:
         hanging.bind(("::", 53))
         finds("timed out. [here]", b, guest_checks.dns, address, "a.example")
@@ -94,7 +95,8 @@ def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, add
 
 
 def test_the_uplink_is_tried_through_the_guests_nat(wires: Lab) -> None:
-    a, asked = wires.a.namespace, ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
+    a = wires.a.namespace
+    asked = ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
     with contextlib.closing(Internet(wires)):
         finds("[upstream]", a, guest_checks.uplink, *asked)
         a.ip(f"addr add {wires.wan_ip}/24 dev wan0", f"route add default via {wires.wan_router}")
@@ -113,6 +115,7 @@ def test_only_a_neighbour_asks_through_the_wire(wires: Lab) -> None:
         found = [
             guest_checks.own_address_beside(one, "lan0") for one in ("10.0.0.9", "fd00:0:0:1::9", "10.5.0.1", "fd05::1")
         ]
-        assert guest_checks.answers_ping("10.0.0.1", 60) and guest_checks.answers_ping("fd00:0:0:1::1", 60)
+        assert guest_checks.answers_ping("10.0.0.1", 60)
+        assert guest_checks.answers_ping("fd00:0:0:1::1", 60)
         assert not guest_checks.answers_ping("10.0.0.9", 0.1)
     assert found == ["10.0.0.2", "fd00:0:0:1::2", "", ""]

@@ -25,7 +25,10 @@ class Machine:
     """Two fresh ports, ``guests`` and ``other``, in a gateway's namespace."""
 
     def __init__(self, namespace, requests):
-        self.ip, self.run, self.requests, self.events = namespace.ip, namespace.run, requests, []
+        self.ip = namespace.ip
+        self.run = namespace.run
+        self.requests = requests
+        self.events = []
         self.ip("link add guests type veth peer name other", "link set guests up", "link set other up")
         prepare_port("guests")
 
@@ -111,12 +114,14 @@ def test_an_order_that_cannot_be_had_is_tried_once(machine: Machine) -> None:
     machine.ip("addr add 192.0.2.78/24 dev guests")
     machine.reconciler.run(True, 0.0)
     machine.lease.remove = pytest.fail
-    assert not machine.reconciler.run(True, 1.0) and len(machine.addresses()) == 3
+    assert not machine.reconciler.run(True, 1.0)
+    assert len(machine.addresses()) == 3
 
 
 @pytest.mark.parametrize(("network", "length"), [("192.0.2.", 24), ("2001:db8::", 64)])
 def test_guests_have_a_route_without_the_own_address(machine: Machine, network: str, length: int) -> None:
-    own, guest = f"{network}2/{length} dev guests", f"{network}50"
+    own = f"{network}2/{length} dev guests"
+    guest = f"{network}50"
     machine.ip(f"addr add {own}")
     machine.share(f"{network}1/{length}")
     machine.lease.hold()
@@ -131,7 +136,8 @@ def test_guests_have_a_route_without_the_own_address(machine: Machine, network: 
 
 def test_the_kernel_tells_of_discarding_routes_and_of_bridges(machine: Machine) -> None:
     machine.ip("route add blackhole 198.51.100.0/24", "link add br0 type bridge", "link set guests master br0")
-    assert machine.route_to("198.51.100.1") == KernelRoute(0) and machine.route_to("10.0.0.1").local
+    assert machine.route_to("198.51.100.1") == KernelRoute(0)
+    assert machine.route_to("10.0.0.1").local
     links = machine.requests.carriers()
     assert [links[name].part_of for name in ("guests", "other", "br0")] == ["bridge", "", ""]
 

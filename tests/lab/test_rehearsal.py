@@ -64,7 +64,8 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
         )
     assert sheet["result"] == "passed", f"{sheet['failed_step']}: {sheet['cause']}"
     assert sheet["active"] == sheet["first"]
-    assert active.role() == "active" and len(sheet["moves"]) == 2
+    assert active.role() == "active"
+    assert len(sheet["moves"]) == 2
     return sheet
 
 
@@ -87,7 +88,8 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
             (lab.virtual_ip, True),
             (lab.virtual_ip6, True),
         ]
-    assert sheet["data"]["equal"] and sheet["data"]["rows"] > 0
+    assert sheet["data"]["equal"]
+    assert sheet["data"]["rows"] > 0
     wait_until(lambda: lab.b.call("rehearsal_sheet") == lab.a.call("rehearsal_sheet"))
 
 

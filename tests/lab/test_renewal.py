@@ -38,7 +38,9 @@ def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
             gateway.serve_https()
         lab.start()
         form(lab, "--boot-hold-s", "1")
-        a, b, addresses = lab.a, lab.b, {lab.a: "10.0.0.1", lab.b: "10.0.0.2"}
+        a = lab.a
+        b = lab.b
+        addresses = {lab.a: "10.0.0.1", lab.b: "10.0.0.2"}
 
         def shown(gateway: Gateway) -> str:
             return fingerprint(read(lab.client, addresses[gateway]))
@@ -65,7 +67,8 @@ def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
             lab.faults.reboot(b)
             wait_for_roles(lab, active=a)
             wait_until(lambda: a.call("renewal")["may_fail_over"], lambda: f"{a.call('renewal')}")
-            assert shown(b) == new[b] and shown(a) == old[a]
+            assert shown(b) == new[b]
+            assert shown(a) == old[a]
             a.call("failover")
             wait_for_roles(lab, active=b)
 
@@ -80,5 +83,6 @@ def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
             assert told == {gateway.node_name: new[gateway] for gateway in lab.gateways}
             a.call("renewal_end")
             assert b.call("renewal")["kind"] is None
-    assert visitor.seen and all(valid for _, valid in visitor.seen)
+    assert visitor.seen
+    assert all(valid for _, valid in visitor.seen)
     assert list(dict.fromkeys(shown for shown, _ in visitor.seen)) == [old[a], new[b]], "one move, to the new one"

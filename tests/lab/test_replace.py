@@ -10,7 +10,7 @@ from sample_app.lab import AddressWatch, Gateway, Lab, LabError, form, wait_for_
 from sample_app.lab.forming import ends
 from sample_app.lab.postgres import MIN_VERSION, binaries
 
-from .test_data import connect, sell, synchronous, vouchers, wait_until
+from .hotel import connect, sell, synchronous, vouchers, wait_until
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
@@ -55,7 +55,9 @@ def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) ->
     lab.faults.power_on(lab.b)
     wait_until(lambda: lab.b.role() == "passive")
     stale = lab.b.call("status")["data"]["stale"]
-    assert since is not None and stale["waits"] and 0 < stale["left_s"] <= WAIT_S + 3
+    assert since is not None
+    assert stale["waits"]
+    assert 0 < stale["left_s"] <= WAIT_S + 3
     wait_until(lambda: "stale_wait" in alarms(lab.b))
     wait_until(lambda: lab.b.role() == "active", timeout_s=WAIT_S + 20)
     wait_until(lambda: "stale" in alarms(lab.b) and "data_stale" in kinds(lab.b))
@@ -63,7 +65,8 @@ def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) ->
     wait_for_roles(lab, active=lab.b)
     wait_until(lambda: synchronous(lab.b))
     (row,) = [row for row in lab.a.cli("database", "quarantine")["rows"] if row["table_name"] == "voucher"]
-    assert row["key"]["id"] == str(missed) and missed not in vouchers(lab.b)
+    assert row["key"]["id"] == str(missed)
+    assert missed not in vouchers(lab.b)
     wait_until(lambda: any(one["waiting"] for one in lab.b.call("status")["data"]["quarantine"]))
     node = lab.a.call("status")["node"]["id"]
     assert lab.b.call("quarantine", node=node)["rows"][0]["text"] == row["text"], "seen from the other one, too"
@@ -96,8 +99,10 @@ def test_another_machine_takes_the_place_of_a_dead_one(lab: Lab) -> None:
         met = lab.faults.wrong_vlan(dead, on=False)
         wait_until(lambda: dead.role() == "standalone")
         print(f"two for {watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, met):.0f} ms")
-    assert survivor.role() == "active" and "replaced" in alarms(dead)
-    assert not dead.holds(lab.virtual_ip) and "was_replaced" in kinds(dead)
+    assert survivor.role() == "active"
+    assert "replaced" in alarms(dead)
+    assert not dead.holds(lab.virtual_ip)
+    assert "was_replaced" in kinds(dead)
     for cable in ("sync", "backup"):
         lab.faults.plug(dead, cable)
     dead.cli("leave", "--force")
@@ -105,5 +110,7 @@ def test_another_machine_takes_the_place_of_a_dead_one(lab: Lab) -> None:
     dead.cli("join", address, survivor.cli("pairing-code")["code"], *ends(lab, dead))
     wait_for_roles(lab, active=survivor)
     wait_until(lambda: synchronous(survivor))
-    assert sold <= vouchers(dead) and survivor.cli("verify")["equal"]
-    assert "joined" in kinds(dead) and "replaced" in kinds(survivor)
+    assert sold <= vouchers(dead)
+    assert survivor.cli("verify")["equal"]
+    assert "joined" in kinds(dead)
+    assert "replaced" in kinds(survivor)

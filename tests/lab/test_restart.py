@@ -65,7 +65,8 @@ def test_the_active_agent_restarts_and_nobody_notices(lab: Lab, way: str) -> Non
 def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     """Restart the active gateway's agent, and look that nobody notices; False if it was back too late for that."""
     active = in_order(lab)
-    passive, old_term = lab.other(active), term(active)
+    passive = lab.other(active)
+    old_term = term(active)
     with (
         AddressWatch(lab.a.namespace, lab.b.namespace) as watch,
         Pinger(lab.client, lab.virtual_ip) as pinger,
@@ -167,10 +168,12 @@ def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joi
     damaged.start_agent()
     wait_until(lambda: "is damaged" in told(damaged), lambda: damaged.log("agent")[-2000:])
     assert "flask cluster agent repair" in told(damaged)
-    assert not damaged.holds(lab.virtual_ip) and other.role() == "active"
+    assert not damaged.holds(lab.virtual_ip)
+    assert other.role() == "active"
     with service_manager(damaged):
         damaged.cli("agent", "repair", "--yes")
-    assert damaged.role() == "standalone" and other.role() == "active"
+    assert damaged.role() == "standalone"
+    assert other.role() == "active"
     assert [one.name for one in damaged.state.glob("node.sqlite.damaged-*")]
     with connect(other) as connection:
         sold = {sell(connection) for _ in range(5)}
@@ -178,4 +181,5 @@ def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joi
     address = other.address("sync0").split("/")[0]
     damaged.cli("join", address, other.cli("pairing-code")["code"], *ends(lab, damaged))
     assert in_order(lab) is other
-    assert sold <= vouchers(damaged) and other.cli("verify")["equal"]
+    assert sold <= vouchers(damaged)
+    assert other.cli("verify")["equal"]

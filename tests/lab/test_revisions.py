@@ -15,7 +15,8 @@ from sample_app.machines import APP, Machines
 
 from ..waiting import within
 
-FORMER, NEW = Lab.virtual_ip, "10.0.0.111"
+FORMER = Lab.virtual_ip
+NEW = "10.0.0.111"
 CLUSTER = "/network/cluster/"
 
 
@@ -64,7 +65,8 @@ def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(
     lab.faults.power_on(active)
     active.wait_until_ready()
     assert within(20, lambda: active.call("settings")["revision"] == passive.call("settings")["revision"])
-    assert not active.call("settings")["conflict"] and not passive.call("settings")["conflict"]
+    assert not active.call("settings")["conflict"]
+    assert not passive.call("settings")["conflict"]
 
 
 @pytest.mark.thorough

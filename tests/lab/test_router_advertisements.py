@@ -95,7 +95,8 @@ def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
     ],
 )
 def test_a_fail_over_takes_no_guests_router_away(lab: Lab, how: str) -> None:
-    active, expected = wait_for_roles(lab), [router(lab)]
+    active = wait_for_roles(lab)
+    expected = [router(lab)]
     other = lab.other(active)
     with watched(lab) as routes, Pinger(lab.client, BEYOND) as pinger:
         pinger.wait_for_reply(time.monotonic())

@@ -71,7 +71,8 @@ class Pair:
 
 
 def services(directory: Path) -> list[dict[str, Any]]:
-    daemon, control = str(directory / "daemon"), str(directory / "control")
+    daemon = str(directory / "daemon")
+    control = str(directory / "control")
     return [
         {"name": "radius", "run": [daemon, "radius"], "when": "before"},
         {"name": "dhcp", "run": [daemon, "dhcp"]},
@@ -147,7 +148,8 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
     for _ in range(5):  # on a busy machine something may take longer than it is waited for
         former = wait_for_roles(lab)
         other = lab.other(former)
-        since, last = pair.mark(), {gateway.name: last_event(gateway) for gateway in lab.gateways}
+        since = pair.mark()
+        last = {gateway.name: last_event(gateway) for gateway in lab.gateways}
         former.call("failover")
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
@@ -179,14 +181,16 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         at(other, f"python:after_active:active:{term}:0", True),
     ]
     assert leaving == sorted(leaving) and coming == sorted(coming) and max(leaving) < min(coming), notes
-    assert at(former, "dhcp-down", True) < min(coming) and at(former, "leases-stop", True) < min(coming)
+    assert at(former, "dhcp-down", True) < min(coming)
+    assert at(former, "leases-stop", True) < min(coming)
     assert at(other, "dhcp-up-alone", True) > at(other, "before_active", False)  # which is not waited for
     assert at(former, "after_passive", False) > max(leaving)
     expected = {"hook_before_active_fails", "hook_before_active_hangs", "hook_after_active_python_crashes"}
     assert within(10, lambda: expected <= alarm_keys(other)), (alarm_keys(other), shown(other))
     assert within(10, lambda: "hook_after_passive_python_hangs" in alarm_keys(former)), shown(former)
     texts = " ".join(event["text"] for event in other.call("events", limit=50)["events"])
-    assert "Hook fails (before_active) failed" in texts and "did not finish within 0.2 s" in texts
+    assert "Hook fails (before_active) failed" in texts
+    assert "did not finish within 0.2 s" in texts
 
 
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])

@@ -14,7 +14,10 @@ from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Sweeper, form, 
 from ..waiting import within
 from .hotel import wait_until
 
-GUESTS, GUESTS6, ALIAS, ALIAS6 = "10.5.0.1", "fd00:0:0:5::1", "10.0.0.7", "fd00:0:0:1::7"
+GUESTS = "10.5.0.1"
+GUESTS6 = "fd00:0:0:5::1"
+ALIAS = "10.0.0.7"
+ALIAS6 = "fd00:0:0:1::7"
 ALL = (GUESTS, GUESTS6, ALIAS, ALIAS6)
 SHARED = {
     "networks": [
@@ -78,7 +81,8 @@ def routes(gateway: Gateway) -> tuple[bool, bool]:
 def test_they_are_on_the_active_only_and_answer(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert within(5, lambda: held(active) == list(ALL) and routes(active) == (True, True))
-    assert not held(lab.other(active)) and routes(lab.other(active)) == (False, False)
+    assert not held(lab.other(active))
+    assert routes(lab.other(active)) == (False, False)
     with watching(lab):
         pass
 
@@ -94,11 +98,13 @@ def test_they_move_with_the_role(lab: Lab, how: str) -> None:
             at = time.monotonic()
             active.call("failover")
         wait(at + 2)
-    assert held(other) == list(ALL) and routes(other) == (True, True)
+    assert held(other) == list(ALL)
+    assert routes(other) == (True, True)
     if how == "power-off":
         lab.faults.power_on(active)
     assert wait_for_roles(lab) is other
-    assert not held(active) and routes(active) == (False, False)
+    assert not held(active)
+    assert routes(active) == (False, False)
 
 
 def test_a_frozen_agents_gateway_loses_them_and_keeps_its_own(lab: Lab) -> None:
@@ -191,7 +197,8 @@ def test_neither_dropped_pings_nor_the_askers_own_firewall_move_the_role(lab: La
     active.namespace.ip("neigh flush dev lan0")
     try:
         time.sleep(15)
-        assert active.role() == "active" and "unreachable_lan0" not in alarm_keys(active)
+        assert active.role() == "active"
+        assert "unreachable_lan0" not in alarm_keys(active)
     finally:
         for gateway in lab.gateways:
             gateway.namespace.run(*UNDROP.split())
@@ -228,7 +235,9 @@ def test_changed_settings_take_and_give_without_a_gap_for_the_rest(lab: Lab) -> 
 
 def test_addresses_that_the_client_has_are_refused_beside_their_rows(lab: Lab) -> None:
     wait_for_roles(lab)
-    free, used, used6 = "10.0.0.9", "10.0.0.50", "fd00:0:0:1::50"
+    free = "10.0.0.9"
+    used = "10.0.0.50"
+    used6 = "fd00:0:0:1::50"
     rows = [{"address": address, "port": "lan0"} for address in (f"{free}/32", f"{used}/32", f"{used6}/128")]
     with pytest.raises(ChecksFailed) as failed:
         propose(lab, aliases=[*SHARED["aliases"], *rows])

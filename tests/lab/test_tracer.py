@@ -126,7 +126,8 @@ def changed(namespace: Namespace, commands: tuple[str, str]) -> Iterator[None]:
 @pytest.fixture
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The neighbour requests that go onto the wire."""
-    packets, send = [], Capture.send
+    packets = []
+    send = Capture.send
 
     def record(capture: Capture, port: str, mac: bytes, packet: bytes) -> None:
         packets.append(packet)

@@ -103,7 +103,8 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
         f"found again: {', '.join(f'{len(rows)} {name}' for name, rows in before.items())}"
     )
     assert not lost
-    assert lab.b.cli("notify", "test", "noc")["delivered"] and all(monitor.signed)
+    assert lab.b.cli("notify", "test", "noc")["delivered"]
+    assert all(monitor.signed)
 
     follow_recipe(lab, lab.a, released)
     assert version_of(lab.a) == version

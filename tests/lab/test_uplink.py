@@ -73,7 +73,8 @@ def wait_until_calm(lab: Lab) -> None:
 
 
 def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
-    lab, active = own_wan, wait_for_roles(own_wan)
+    lab = own_wan
+    active = wait_for_roles(own_wan)
     lab.faults.pull(active, "wan")
     wait_until(lambda: active.role() == "passive" and is_online(lab), timeout_s=TIMEOUT_S)
     assert "wan0 has no carrier" in alarms(active)["uplink_lan0"]
@@ -83,7 +84,8 @@ def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
 
 @pytest.mark.thorough
 def test_a_router_that_is_dead_for_both_moves_nothing(own_wan: Lab) -> None:
-    lab, active = own_wan, wait_for_roles(own_wan)
+    lab = own_wan
+    active = wait_for_roles(own_wan)
     active.call("failover")  # lifts the damping, which would hide a failover
     active = wait_for_roles(lab, lab.other(active))
     term = active.call("status")["node"]["term"]

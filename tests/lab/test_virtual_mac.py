@@ -123,7 +123,8 @@ def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:
 def test_killed_agent_with_a_virtual_mac(lab: Lab) -> None:
     lab.faults.kill_agent(lab.a)
     wait_until(lambda: lab.b.role() == "active", lambda: lab.b.log("agent")[-1500:])
-    assert lab.b.holds(lab.virtual_ip) and not lab.a.holds(lab.virtual_ip)
+    assert lab.b.holds(lab.virtual_ip)
+    assert not lab.a.holds(lab.virtual_ip)
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
 

@@ -20,7 +20,8 @@ def read(where: Namespace, address: str, timeout_s: float = 2.0) -> x509.Certifi
     :raises OSError: nothing answers, or not with TLS.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     with where.socket(socket.AF_INET, socket.SOCK_STREAM) as connection:
         connection.settimeout(timeout_s)
         connection.connect((address, 443))
@@ -42,7 +43,8 @@ class Visitor:
 
     def __init__(self, where: Namespace, address: str) -> None:
         self.seen: list[tuple[str, bool]] = []
-        self._where, self._address = where, address
+        self._where = where
+        self._address = address
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
@@ -60,5 +62,6 @@ class Visitor:
                 found = read(self._where, self._address, 0.5)
             except OSError:  # at a fail-over nobody answers for a moment
                 continue
-            start, end = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
+            start = found.not_valid_before_utc.timestamp()
+            end = found.not_valid_after_utc.timestamp()
             self.seen.append((fingerprint(found), start <= time.time() <= end))

@@ -44,7 +44,8 @@ def main() -> int:
     )
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     options = parser.parse_args()
-    site, arguments = Site(options.site), options.arguments
+    site = Site(options.site)
+    arguments = options.arguments
     if options.action == "down":
         clear(site)
         return 0

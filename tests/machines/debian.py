@@ -25,7 +25,8 @@ def bare_system(version: str) -> Path:
 
 
 def _make(codename: str, root: Path) -> None:
-    packages, unfinished = CACHE / "deb", CACHE / f"{codename}.unfinished"
+    packages = CACHE / "deb"
+    unfinished = CACHE / f"{codename}.unfinished"
     packages.mkdir(exist_ok=True)
     shutil.rmtree(unfinished, ignore_errors=True)
     mirrors = registries()
@@ -61,7 +62,8 @@ def configure(root: Path, codename: str, mirrors: dict[str, str]) -> None:
     settings = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True).stdout
     for line in settings.split("\n"):
         name, _, value = line.partition("=")
-        name, value = name.rpartition(".")[2], value.strip("'")
+        name = name.rpartition(".")[2]
+        value = value.strip("'")
         if name == "index-url" and value.startswith("https:"):
             pip.append(f"index-url = {value}")
         if name == "cert" and not any(known.startswith("cert") for known in pip):

@@ -17,7 +17,9 @@ from tests.machines.site import Site
 from tests.waiting import within
 
 ANSWER_WITHIN_S = 2
-SELL_INTERVAL_S, UNANSWERED_SELL_INTERVAL_S = 0.05, 0.2  # a web app that is slow is not to get more and more to do
+# a web app that is slow is not to get more and more to do
+SELL_INTERVAL_S = 0.05
+UNANSWERED_SELL_INTERVAL_S = 0.2
 
 
 class Guests:

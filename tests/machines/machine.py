@@ -15,7 +15,8 @@ from tests.machines.site import CACHE, LAN, REPOSITORY, ROUTER, Site
 from tests.waiting import within
 
 REBOOT = 133  # exit status of systemd-nspawn: the system within asks to be started again
-EXT4_SHUTDOWN, WITHOUT_LOG = 0x8004587D, 2
+EXT4_SHUTDOWN = 0x8004587D
+WITHOUT_LOG = 2
 LOGIN = [
     "HOME=/root",
     "USER=root",
@@ -198,7 +199,8 @@ def _mount(*arguments: object) -> None:
 def _operate(site: Site, name: str, system: str) -> None:
     """What a machine is while it has power: a process that owns its mounts, in a mount namespace of its own."""
     machine = Machine(site, name)
-    disk, root = machine.directory / "mounted", machine.directory / "root"
+    disk = machine.directory / "mounted"
+    root = machine.directory / "root"
     disk.mkdir(exist_ok=True)
     root.mkdir(exist_ok=True)
     with open(machine.directory / "power", "w") as power:

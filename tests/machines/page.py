@@ -24,7 +24,8 @@ class Page:
         section = re.search(rf"^## {re.escape(heading)}\n((?:(?!## ).*\n?)*)", self._text, re.M)
         if section is None:
             raise LookupError(f"The page has no section {heading!r}.")
-        found, title = [], heading
+        found = []
+        title = heading
         for part in re.split(r"^(?=### )", section[1], flags=re.M):
             if part.startswith("### "):
                 title = part.split("\n", 1)[0].removeprefix("### ")

@@ -62,7 +62,8 @@ class Gateway(Machine):
                 text=True,
             )
             text = self.values + text
-        assert self._terminal.stdin is not None and self._terminal.stdout is not None
+        assert self._terminal.stdin is not None
+        assert self._terminal.stdout is not None
         limit = Timer(seconds, self._terminal.kill)
         limit.start()
         self._terminal.stdin.write(

@@ -67,7 +67,8 @@ class Site:
             subprocess.run(["ip", "-n", self.namespace, "link", "delete", f"{bridge}-{machine}"], capture_output=True)
         ip("netns", "add", namespace)
         for number, (port, bridge) in enumerate(PORTS.items()):
-            socket, mac = f"{bridge}-{machine}", f"02:48:53:4d:{ord(machine):02x}:{number:02x}"
+            socket = f"{bridge}-{machine}"
+            mac = f"02:48:53:4d:{ord(machine):02x}:{number:02x}"
             peer = ["type", "veth", "peer", "name", port, "address", mac, "netns", namespace]
             ip("-n", self.namespace, "link", "add", socket, *peer)
             state = "down" if self._unplugged(machine, bridge).exists() else "up"

@@ -14,11 +14,14 @@ SOLD = "INSERT INTO voucher (code, seller_id) SELECT 'of the backup', min(id) FR
 def test_a_backup_comes_back_on_both_gateways(pair: Pair) -> None:
     backup, restore = Page(REPOSITORY / "docs/operating.md").blocks("Backup and restore")
     pair.wait_until_whole()
-    active, passive = pair.active, pair.passive
+    active = pair.active
+    passive = pair.passive
     active.run(f'runuser -u firmware -- psql -d firmware -c "{SOLD}"')
     active.run(backup.text)
     sold = active.sold()
     active.run("runuser -u firmware -- psql -d firmware -c 'DELETE FROM voucher'")
-    assert sold and within(5, lambda: not passive.sold())
+    assert sold
+    assert within(5, lambda: not passive.sold())
     active.run(restore.text)
-    assert active.sold() == sold and within(5, lambda: passive.sold() == sold)
+    assert active.sold() == sold
+    assert within(5, lambda: passive.sold() == sold)

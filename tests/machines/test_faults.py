@@ -33,7 +33,8 @@ def power_off(pair: Pair) -> Iterator[None]:
 
 @contextlib.contextmanager
 def both_off_and_one_on(pair: Pair) -> Iterator[None]:
-    active, passive = pair.active, pair.passive
+    active = pair.active
+    passive = pair.passive
     with ThreadPoolExecutor() as pool:
         list(pool.map(Gateway.power_off, (passive, active)))
     active.switch_on()

@@ -14,7 +14,8 @@ from pyroute2 import netns
 from tests.machines.pair import Pair
 from tests.waiting import within
 
-FRAMES, PADI = 0x8863, 0x09
+FRAMES = 0x8863
+PADI = 0x09
 INSTALL = """
 apt-get install -y ppp
 flask cluster agent install --pppoe
@@ -35,7 +36,8 @@ RESTART = "systemctl restart hsmx-cluster-agent"
 @pytest.mark.thorough
 def test_pppd_runs_as_root_and_its_discovery_reaches_the_wire(pair: Pair) -> None:
     pair.wait_until_whole()
-    first, second = pair.passive, pair.active
+    first = pair.passive
+    second = pair.active
     try:
         first.run(INSTALL + DISCOVERY_ALONE + RESTART)
         pair.wait_until_whole()

@@ -11,7 +11,8 @@ from pathlib import Path
 from tests.machines.page import FENCE
 
 REPOSITORY = Path(__file__).parents[2]
-PACKAGE, DOCS = REPOSITORY / "flask_hsmx_cluster", REPOSITORY / "docs"
+PACKAGE = REPOSITORY / "flask_hsmx_cluster"
+DOCS = REPOSITORY / "docs"
 PAGES = [
     REPOSITORY / "README.md",
     REPOSITORY / "CONTRIBUTING.md",

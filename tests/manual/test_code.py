@@ -92,7 +92,8 @@ def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask
     stated = Flask("stated")
     exec(block.text, {"app": stated})
     keys = {key: value for key, value in stated.config.items() if key.startswith("HSMX_")}
-    assert keys and "hsmx_cluster" in make_app(**keys).extensions
+    assert keys
+    assert "hsmx_cluster" in make_app(**keys).extensions
 
 
 def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None:
@@ -104,7 +105,9 @@ def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None
     example = next(block for block in blocks("python") if block.page.name == "integration.md")
     firmware: dict[str, Any] = {"__name__": __name__}
     exec(example.text.replace("/opt/firmware/settings.py", str(settings)), firmware)
-    app, db, hashed = firmware["app"], firmware["db"], generate_password_hash("secret", "pbkdf2:sha256:1")
+    app = firmware["app"]
+    db = firmware["db"]
+    hashed = generate_password_hash("secret", "pbkdf2:sha256:1")
     with app.app_context():
         db.create_all()
         db.session.add_all(

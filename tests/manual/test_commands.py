@@ -82,7 +82,9 @@ def arguments(line: str) -> list[str]:
 
 def parse(app: Flask, line: str) -> str:
     """Parse a line without running it, and return the name of its command."""
-    command, rest, names = cluster, arguments(line), []
+    command = cluster
+    rest = arguments(line)
+    names = []
     while isinstance(command, click.Group) and rest and not rest[0].startswith("-"):
         names.append(rest.pop(0))
         command = command.commands[names[-1]]

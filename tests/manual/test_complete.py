@@ -73,4 +73,5 @@ def test_rest_paths(app: Flask) -> None:
 
 def test_signals() -> None:
     names = {name for name, value in vars(signals).items() if isinstance(value, blinker.Signal)}
-    assert names and names <= set(first_cells(DOCS / "integration.md"))
+    assert names
+    assert names <= set(first_cells(DOCS / "integration.md"))

@@ -35,7 +35,8 @@ from flask_hsmx_cluster.worker import LONGEST_LINE
 
 from .pages import DOCS
 
-KI, MI = 1024, 1024 * 1024
+KI = 1024
+MI = 1024 * 1024
 
 
 @pytest.mark.parametrize(

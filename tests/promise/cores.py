@@ -23,12 +23,15 @@ from flask_hsmx_cluster.decision.model import (
 )
 
 NOW = 1000.0
-A, B = "a" * 32, "b" * 32
-MAC, STRANGE_MAC = b"\2\0\0\0\0\2", b"\xee" * 6
+A = "a" * 32
+B = "b" * 32
+MAC = b"\2\0\0\0\0\2"
+STRANGE_MAC = b"\xee" * 6
 ADDRESS = "10.0.0.100"
 TIMING = Timing()
 YES_NO = {"yes": (True,), "no": (False,)}
-NO_CARRIER, DATABASE = Cause(CauseKind.NO_CARRIER), Cause(CauseKind.DATABASE)
+NO_CARRIER = Cause(CauseKind.NO_CARRIER)
+DATABASE = Cause(CauseKind.DATABASE)
 
 
 def plan(peer: bool = True, data: bool = False, ports: int = 1) -> Plan:

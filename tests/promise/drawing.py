@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 from flask_hsmx_cluster.decision.bounds import Site, message, probing_s, relieved_s, silence, tail_s, unanswered
 from flask_hsmx_cluster.decision.model import Timing
 
-WIDTH, LEFT, RIGHT = 960, 130, 930
+WIDTH = 960
+LEFT = 130
+RIGHT = 930
 STYLE = """
   text { font: 13px system-ui, sans-serif; fill: #1f2328; }
   .title { font-weight: 600; font-size: 15px; }
@@ -51,19 +53,22 @@ class Panel:
         return self.top + 74 + 56 * number
 
     def bar(self, lane: int, from_s: float, to_s: float, kind: str, text: str, below: bool = False) -> None:
-        x, width = self.x(from_s), round(self.x(to_s) - self.x(from_s), 1)
+        x = self.x(from_s)
+        width = round(self.x(to_s) - self.x(from_s), 1)
         self.parts.append(f'<rect class="{kind}" x="{x}" y="{self.lane(lane)}" width="{width}" height="18" rx="3"/>')
         y = self.lane(lane) + (33 if below else -6)
         self.parts.append(f'<text class="quiet" x="{x}" y="{y}">{text}</text>')
 
     def ticks(self, lane: int, times: list[float]) -> None:
         for at_s in times:
-            x, y = self.x(at_s), self.lane(lane)
+            x = self.x(at_s)
+            y = self.lane(lane)
             self.parts.append(f'<line class="tick" x1="{x}" x2="{x}" y1="{y}" y2="{y + 18}"/>')
 
     def moment(self, at_s: float, text: str, row: int, end: bool = False) -> None:
         """Draw a moment as a dashed line through both lanes, with its time."""
-        x, y = self.x(at_s), self.top + 34 + 15 * row
+        x = self.x(at_s)
+        y = self.top + 34 + 15 * row
         self.parts.append(f'<line class="line dashed" x1="{x}" x2="{x}" y1="{y + 4}" y2="{self.lane(1) + 40}"/>')
         self.parts.append(f'<text x="{x}" y="{y}" text-anchor="{"end" if end else "start"}">{text}</text>')
 
@@ -92,7 +97,9 @@ def power_off(site: Site, top: int) -> Panel:
 def agent_dead(site: Site, top: int) -> Panel:
     """A's agent dies right after a renewal; its kernel serves on until the lease ends; B holds until then."""
     timing = site.timing
-    suspects, lease, late = silence(site).seconds, timing.lease_s, relieved_s(timing)
+    suspects = silence(site).seconds
+    lease = timing.lease_s
+    late = relieved_s(timing)
     claims = late + unanswered(site).seconds + message(site).seconds
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
     panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")

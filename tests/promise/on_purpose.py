@@ -34,7 +34,8 @@ def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: st
     core = an_active(there, under_way) if role is Role.ACTIVE else passive()
     now = core.now + (0.0 if heard else 1.5)
     if reached != "yes":
-        core.ports["lan0"].peer_heard_at, core.ports["lan0"].neighbour_at = now - 5, now
+        core.ports["lan0"].peer_heard_at = now - 5
+        core.ports["lan0"].neighbour_at = now
     if reached == "neither":
         core.health.causes.add(NO_CARRIER)
     effects = core.handle(events.FailoverRequested(motive), now)
@@ -110,7 +111,8 @@ DELAY_S = 600.0
 def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float) -> str:
     core = active()
     core.replan(replace(core.plan, preferred=B, preferred_delay_s=DELAY_S, data=True, synchronous=False), core.now)
-    core.preference.asked, core.preference.failed = asked, int(failed)
+    core.preference.asked = asked
+    core.preference.failed = int(failed)
     core.data.caught_up = standing != "behind"
     core.maintenance = upkeep == "here"
     core.handle(events.ReturnBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
@@ -123,7 +125,8 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
     core._drain()
     for now in (core.now, core.now + well_s):
         core.now = now
-        core.peer, core.peer_at = told, now - (1.0 if standing == "silent" else 0.0)
+        core.peer = told
+        core.peer_at = now - (1.0 if standing == "silent" else 0.0)
         core.preference.step()
     return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
 
@@ -165,7 +168,8 @@ RETURN = Table(
 
 def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
     core = an_active(there, under_way) if role is Role.ACTIVE else passive()
-    now, lease_s = core.now + (1.0 if other == "silent" else 0.0), 0.0
+    now = core.now + (1.0 if other == "silent" else 0.0)
+    lease_s = 0.0
     effects = core.handle(events.RestartRequested(RESTART_S), now)
     for _ in range(200):
         answers: list[events.Effect] = []

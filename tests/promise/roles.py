@@ -53,8 +53,11 @@ def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[
     """Return a passive gateway past its start-up delay, and what it will hear of its peer."""
     core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
-    core.phase, core.term, core.behind = Phase.FOLLOWING, mine.term, not mine.position
-    core.health.causes, core.maintenance = set(mine.causes), mine.maintenance
+    core.phase = Phase.FOLLOWING
+    core.term = mine.term
+    core.behind = not mine.position
+    core.health.causes = set(mine.causes)
+    core.maintenance = mine.maintenance
     told = replace(
         beat(Role.PASSIVE, listening=listening, maintenance=theirs.maintenance, served=theirs.served),
         term=theirs.term,

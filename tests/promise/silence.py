@@ -93,7 +93,8 @@ PORT = Table(
 def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool], no_sign: bool, peer: bool) -> str:
     core = passive(ports=2, peer=peer)
     core.health.causes.clear()
-    core.peer_was_active, core.peer_at = peer, NOW
+    core.peer_was_active = peer
+    core.peer_at = NOW
     after = NOW + (3 * TIMING.lease_s + 0.1 if no_sign else 0.2)
     for port, reading in zip(core.ports.values(), readings, strict=True):
         port.carrier = reading is not Reading.NO_CARRIER
@@ -150,7 +151,8 @@ SILENCE = Table(
 
 
 def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s: float) -> str:
-    core, now = passive(), NOW + 10
+    core = passive()
+    now = NOW + 10
     long, ethernet = forgeable
     since = now - (2 * TIMING.lease_s + (0.1 if long else -0.1))
     port = core.ports["lan0"]
@@ -160,7 +162,8 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
     if address == "no carrier":
         core.handle(events.Carrier("lan0", False), now)
     core._clone_at = now if clone else float("-inf")
-    core.phase, core.passive.hold = Phase.HOLDING, LeaseWait(since, now - since_lease_s, now)
+    core.phase = Phase.HOLDING
+    core.passive.hold = LeaseWait(since, now - since_lease_s, now)
     core.wake(now)
     if core.role is Role.PASSIVE:
         return "keeps holding"
@@ -211,7 +214,8 @@ def patience(end: str, settings: str, stood_still_s: float) -> str:
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
     last = NOW + 0.01
     core.ports["lan0"].unanswered = TIMING.round_probes
-    core.peer, core.peer_at = beat(revision=1 if settings == "differ" else 0), last - stood_still_s
+    core.peer = beat(revision=1 if settings == "differ" else 0)
+    core.peer_at = last - stood_still_s
     core.handle(events.Heard("sync", core.peer), last)  # its last heartbeat, and the first one after a standstill
     if settings == "expected":
         core.handle(events.SettingsExpected(), last)

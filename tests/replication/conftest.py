@@ -41,7 +41,9 @@ class Pair:
 
 
 #: Who follows another database must do so by a password, from PostgreSQL 16 on: members of the group are asked for it.
-BY_PASSWORD, FOLLOWER, PASSWORD = "by_password", "follower", "secret"
+BY_PASSWORD = "by_password"
+FOLLOWER = "follower"
+PASSWORD = "secret"
 
 #: No machine loses its power here: what a killed server has written, the kernel has.
 SETTINGS = {**READY, "fsync": "off"}

@@ -84,7 +84,8 @@ class TwoGateways:
     """Gateway ``a`` is active, ``b`` follows it."""
 
     def __init__(self, pair: Pair, tables: str = TABLES, scope: Scope = SCOPE) -> None:
-        self.a, self.b = Gateway("a", pair.a), Gateway("b", pair.b)
+        self.a = Gateway("a", pair.a)
+        self.b = Gateway("b", pair.b)
         declared = scope
         self.term = 1
         for own, other in ((self.a, self.b), (self.b, self.a)):

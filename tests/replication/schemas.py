@@ -144,8 +144,10 @@ class Schema:
 
     def _table(self, table: str, place: int) -> Table:
         random = self.random
-        schema, names = random.choice(("public", "Front Desk")), random.sample(NAMES, 12)
-        name, shape = quoted(schema, table), random.choice(("plain", "plain", "partitioned", "inherited"))
+        schema = random.choice(("public", "Front Desk"))
+        names = random.sample(NAMES, 12)
+        name = quoted(schema, table)
+        shape = random.choice(("plain", "plain", "partitioned", "inherited"))
         identity = random.choice(("primary", "primary", "full", "unique", "deferrable", "none"))
         keyed = identity in ("primary", "full", "unique")
         key = {names.pop(): random.choice([*DISTINCT, *FEW]) for _ in range(random.randrange(3))}
@@ -173,7 +175,9 @@ class Schema:
             "deferrable": f"PRIMARY KEY ({listed}) DEFERRABLE",
             "none": "CHECK (true)",
         }.get(identity, f"PRIMARY KEY ({listed})")
-        sql, targets, leaf = f"CREATE TABLE {name} (gone int, {', '.join(parts)}, {constraint})", [name], name
+        sql = f"CREATE TABLE {name} (gone int, {', '.join(parts)}, {constraint})"
+        targets = [name]
+        leaf = name
         if shape == "partitioned":
             leaf = f"odd{place}"
             sql += f""" PARTITION BY HASH (tag);
@@ -230,7 +234,8 @@ class Schema:
                 UPDATE {table.name} SET label = NULL WHERE tag IN ({one}, {other});
                 UPDATE {table.name} AS it SET label = was.label FROM was WHERE it.tag + was.tag = {one + other};
                 DROP TABLE was"""
-        number, rest = next(self._numbers), [name for name in table.columns if name not in table.key]
+        number = next(self._numbers)
+        rest = [name for name in table.columns if name not in table.key]
         names = sorted(set(table.key) - {'"kind"'}) if kind == "key" else self.random.sample(rest, 2)
         changes = ", ".join(f"{name} = {value(table.columns[name], number)}" for name in names)
         return f"UPDATE {table.name} SET {changes} WHERE tag = {one}"

@@ -46,7 +46,10 @@ class Side:
     def __init__(
         self, server: PostgresServer, node_id: str, peer_id: str, scope: Scope, tables: str, guarded: bool = True
     ) -> None:
-        self.server, self.node_id, self.peer_id, self.scope = server, node_id, peer_id, scope
+        self.server = server
+        self.node_id = node_id
+        self.peer_id = peer_id
+        self.scope = scope
         self._guarded = guarded
         with server.connect() as connection:
             connection.execute(tables)

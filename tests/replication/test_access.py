@@ -19,7 +19,7 @@ from flask_hsmx_cluster.replication.access import (
     set_access,
 )
 from flask_hsmx_cluster.replication.names import APPLY_ROLE, PUBLICATION
-from flask_hsmx_cluster.replication.prepare import new_certificate
+from flask_hsmx_cluster.replication.server_certificate import new_certificate
 
 from .conftest import Pair, spoil_home
 from .stock import STRANGER, Ready, eventually, refused, seen_from
@@ -71,7 +71,8 @@ def test_who_waits_for_the_peers_answer_learns_soon_that_it_has_lost_its_power(
             its.getsockopt(socket.IPPROTO_TCP, name)
             for name in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
         )
-    assert on and idle + every * times < 10
+    assert on
+    assert idle + every * times < 10
 
 
 def test_nobody_else_comes_in_as_the_peer(
@@ -101,7 +102,8 @@ def test_sessions_end_when_their_address_is_no_longer_allowed(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     with seen_from("127.0.0.2", ready.server.port) as port:
-        kept, ended = psycopg.connect(ready.dsn(pinned)), psycopg.connect(ready.dsn(pinned, port=port))
+        kept = psycopg.connect(ready.dsn(pinned))
+        ended = psycopg.connect(ready.dsn(pinned, port=port))
         set_access(open_to_peer, ["127.0.0.1"])
         with pytest.raises(psycopg.OperationalError):
             ended.execute("SELECT 1")

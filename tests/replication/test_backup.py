@@ -78,7 +78,8 @@ def test_any_backup_of_the_firmware_goes_on(gateways: TwoGateways, tmp_path: Pat
 
 
 def test_a_backup_comes_back_on_both_gateways(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     backup, restore = _commands("Backup and restore")
     a.execute("""
         INSERT INTO voucher (id, code) VALUES (1, 'of the backup');

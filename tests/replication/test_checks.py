@@ -99,7 +99,8 @@ def test_types_keys_and_computed_columns(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE room ADD PRIMARY KEY (building)")
     gateways.b.execute("ALTER TABLE voucher DROP minutes, ADD minutes int GENERATED ALWAYS AS (60) STORED")
     found = compared(gateways)
-    assert all(one.blocking for one in found) and keys(found) == {"schema_column_differs", "schema_key_differs"}
+    assert all(one.blocking for one in found)
+    assert keys(found) == {"schema_column_differs", "schema_key_differs"}
 
 
 def test_what_stops_a_worker_is_found_in_postgresqls_own_words(gateways: TwoGateways) -> None:
@@ -181,7 +182,8 @@ def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
 
 def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the_rejoin(gateways: TwoGateways) -> None:
     """It was in no slot: after a fail-over it stayed on one gateway, and nobody was told."""
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     for gateway in (a, b):
         gateway.execute(BILL)
     a.execute("INSERT INTO bill VALUES (1, 10)")
@@ -194,7 +196,8 @@ def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the
     a.execute("INSERT INTO bill VALUES (4, 40)")  # this one is in its slot
     b.execute("INSERT INTO bill VALUES (2, 21), (3, 30)")
     rejoined = gateways.rejoin(a, b, fork)
-    assert rejoined.ways["hsmx_cluster"] == "replace" and "bill" in rejoined.reasons[0]
+    assert rejoined.ways["hsmx_cluster"] == "replace"
+    assert "bill" in rejoined.reasons[0]
     gateways.settle(b, a)
     assert gateways.verify(b, a).equal
     kept = sorted((str(row.key), row.operation) for row in a.quarantine())
@@ -220,7 +223,8 @@ def test_a_declared_table_that_a_migration_makes_later(gateways: TwoGateways) ->
     write_fence.arm(here.connection, there)
     assert not looked(here, there, MORE).renew
     here.execute(BILL)
-    assert looked(here, there, MORE).renew and table_checks.present_scope(here.connection, MORE) == MORE
+    assert looked(here, there, MORE).renew
+    assert table_checks.present_scope(here.connection, MORE) == MORE
 
 
 def test_a_declared_column_that_a_migration_makes_later(gateways: TwoGateways) -> None:
@@ -264,7 +268,8 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
     assert keys(result.findings) <= {"database_disk"}
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
     result = looked(parts, PARTS)
-    assert result.renew and result.done == ["Write protection was restored on public.part_2"]
+    assert result.renew
+    assert result.done == ["Write protection was restored on public.part_2"]
     write_fence.arm(parts.connection, PARTS)
     assert not looked(parts, PARTS).renew
 
@@ -281,7 +286,8 @@ def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gatew
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
     parts.execute("ALTER TABLE part DROP CONSTRAINT part_pkey")
     result = looked(parts, PARTS)
-    assert result.renew and "table_trigger" in keys(result.findings)
+    assert result.renew
+    assert "table_trigger" in keys(result.findings)
 
 
 def test_the_log_kept_for_an_absent_gateway_is_told_long_before_its_bound() -> None:
@@ -289,11 +295,16 @@ def test_the_log_kept_for_an_absent_gateway_is_told_long_before_its_bound() -> N
     assert checks.wal_finding("reserved", most, most, "gw-a") is None
     assert checks.wal_finding("extended", int(most * 0.61), most, "gw-a") is None
     warning = checks.wal_finding("extended", int(most * 0.55), most, "gw-a")
-    assert warning is not None and not warning.blocking and "gw-a" in warning.text
+    assert warning is not None
+    assert not warning.blocking
+    assert "gw-a" in warning.text
     critical = checks.wal_finding("extended", int(most * 0.1), most, "gw-a")
-    assert critical is not None and critical.blocking
+    assert critical is not None
+    assert critical.blocking
     lost = checks.wal_finding("lost", None, most, "gw-a")
-    assert lost is not None and lost.key == "wal_kept" and lost.blocking
+    assert lost is not None
+    assert lost.key == "wal_kept"
+    assert lost.blocking
     assert checks.wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
 
 
@@ -325,9 +336,12 @@ def test_a_disk_that_is_nearly_full(parts: Gateway, monkeypatch: pytest.MonkeyPa
 
 def test_a_survey_tells_what_the_other_gateway_judges(gateways: TwoGateways) -> None:
     a, b = (DatabaseFacts.from_dict(survey(one.connection, MORE, [])) for one in (gateways.a, gateways.b))
-    assert a.system.isdigit() and a.version == b.version >= 150000
-    assert a.tables == b.tables and a.tables["public.bill"][1] == "" != a.tables["public.voucher"][1]
-    assert a.shared_bytes > 0 and a.free_bytes
+    assert a.system.isdigit()
+    assert a.version == b.version >= 150000
+    assert a.tables == b.tables
+    assert a.tables["public.bill"][1] == "" != a.tables["public.voucher"][1]
+    assert a.shared_bytes > 0
+    assert a.free_bytes
     found = keys(list(a.findings))
     assert {"table_missing", "database_setting", "database_access"} <= found, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
@@ -392,12 +406,14 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
 
         replicator.configure(setup, keep_lease=False)
         state = checked()
-        assert not state["renew"] and "table_missing" in {finding["key"] for finding in state["findings"]}
+        assert not state["renew"]
+        assert "table_missing" in {finding["key"] for finding in state["findings"]}
         connection.execute("CREATE TABLE public.bill (id int PRIMARY KEY)")
         assert checked()["renew"]
         replicator.configure(setup, keep_lease=True)
         state = checked()
-        assert not state["renew"] and "table_missing" not in {finding["key"] for finding in state["findings"]}
+        assert not state["renew"]
+        assert "table_missing" not in {finding["key"] for finding in state["findings"]}
         assert {one.table for one in published(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])} == {
             "bill"
         }

@@ -59,8 +59,10 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     second = run()
     assert (second.exit_code, second.stdout) == (0, "Nothing to change.\n")
     lacks = run("--check")
-    assert lacks.exit_code == 1 and "The shared table public.shared_by_the_host does not exist." in lacks.output
-    assert "fsync is off" in lacks.output and "ALTER SYSTEM SET fsync = on" in lacks.output
+    assert lacks.exit_code == 1
+    assert "The shared table public.shared_by_the_host does not exist." in lacks.output
+    assert "fsync is off" in lacks.output
+    assert "ALTER SYSTEM SET fsync = on" in lacks.output
     with psycopg.connect(pair.a.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE shared_by_the_host (id integer PRIMARY KEY)")
         connection.execute("ALTER SYSTEM SET fsync = on")
@@ -73,7 +75,8 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     assert run().exit_code == 1
     undone = app.test_cli_runner().invoke(args=["cluster", "database", "unprepare", "--dsn", pair.a.dsn])
     assert undone.exit_code == 0, undone.output
-    assert "Removed: role hsmx_cluster_agent\n" in undone.output and not kept.exists()
+    assert "Removed: role hsmx_cluster_agent\n" in undone.output
+    assert not kept.exists()
 
 
 def test_credentials(tmp_path: Path) -> None:

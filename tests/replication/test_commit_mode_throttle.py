@@ -216,7 +216,8 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     passive.follow(active)
     passive.connection.execute(SLOW)
     passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    replicator, statement = replicator_of(active), "INSERT INTO t (id, v) VALUES (%s, 'x')"
+    replicator = replicator_of(active)
+    statement = "INSERT INTO t (id, v) VALUES (%s, 'x')"
     slots = [active.slot]
     delays: list[int] = []
 

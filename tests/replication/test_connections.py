@@ -34,7 +34,8 @@ def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
     assert write(b"bmV3IGNv") != 0
     assert path.read_text() == "old"
     assert write(b"bmV3IGNvbnRlbnQ=") == 0
-    assert path.read_text() == "new content" and stat.S_IMODE(path.stat().st_mode) == 0o640
+    assert path.read_text() == "new content"
+    assert stat.S_IMODE(path.stat().st_mode) == 0o640
     assert list(tmp_path.iterdir()) == [path]
 
 

@@ -236,7 +236,8 @@ def restore_passive(gateways: MigratingPair, dump: Dump) -> None:
 
 def lose_active(gateways: MigratingPair) -> None:
     """Gateway ``a`` loses power, and returns when ``b`` has taken over and sold a voucher."""
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.stop()
     a.server.kill()
     gateways.active = b

@@ -57,7 +57,8 @@ def test_two_are_begun_within_a_second(pair: Pair) -> None:
 
 def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
     """PostgreSQL cut their names: the second copy took the place of the first."""
-    space, names = "s" * 40, [f"{'ü' * 30}{number}" for number in (1, 2)]
+    space = "s" * 40
+    names = [f"{'ü' * 30}{number}" for number in (1, 2)]
     with connect(pair.a.dsn) as connection, connection.transaction():
         schema.install(connection, "a" * 32, "b" * 32)
         connection.execute(f"CREATE SCHEMA {space}".encode())

@@ -101,7 +101,8 @@ def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
             if server is pair.b:  # so that no oid is the same on both
                 connection.execute("CREATE TEMP TABLE shift (id int)")
     with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as both:
-        a, b = both.a, both.b
+        a = both.a
+        b = both.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
         assert subscriptions.adjustments(a.connection, both.scope) == []
         subscriptions.forget_subscriptions(b.connection)

@@ -368,7 +368,8 @@ def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, re
     both.app(both.a, "INSERT INTO t VALUES (1, 'a')")
     wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 1)
     failure = checks.last_failure(both.b.connection)
-    assert "public.t" in failure and advice in remedy_for(failure)
+    assert "public.t" in failure
+    assert advice in remedy_for(failure)
     assert is_conflict(failure) == (advice == "conflicts with the change")
     if not is_conflict(failure):
         assert both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
@@ -478,7 +479,9 @@ def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
         (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
-    assert "replicated: public.radacct." in some.text and not some.blocking and none.blocking
+    assert "replicated: public.radacct." in some.text
+    assert not some.blocking
+    assert none.blocking
 
 
 def test_a_constraint_is_the_same_after_a_dump_was_restored(host: Host) -> None:
@@ -492,6 +495,7 @@ def test_enums_and_long_constraints_are_compared(host: Host) -> None:
     both = host(f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))")
     both.app(both.a, "ALTER TYPE mood ADD VALUE 'sold'")
     (finding,) = checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")
-    assert finding.blocking and "'sold'" in finding.text
+    assert finding.blocking
+    assert "'sold'" in finding.text
     (layout,) = table_checks.declared_layouts(both.a.connection, both.scope).values()
     assert Layout.from_dict(layout.to_dict()) == layout

@@ -76,7 +76,8 @@ def test_it_becomes_a_copy_and_keeps_what_is_its_own(two: TwoGateways) -> None:
         == 3000
     )
     assert two.b.execute("SELECT copying, joined_system FROM hsmx_cluster.node") == [(False, SYSTEM)]
-    assert progress.done == progress.total > 5000 and progress.tables_done == progress.tables > 7
+    assert progress.done == progress.total > 5000
+    assert progress.tables_done == progress.tables > 7
     assert progress.done_bytes > 0.9 * progress.total_bytes
     # Nothing of the copy counts as written here.
     slot = Slot(subscriptions.slot_of("hsmx_cluster", two.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")

@@ -69,4 +69,5 @@ def test_a_gateway_that_is_long_busy_with_one_change_is_not_taken_for_dead(sides
         time.sleep(5)  # longer than wal_sender_timeout
         assert senders() == before
     b.wait_for(a)
-    assert rows(b, "voucher") == 1 and senders() == before
+    assert rows(b, "voucher") == 1
+    assert senders() == before

@@ -60,7 +60,8 @@ def quarantine(gateways: MigratingPair) -> list[tuple[str, str]]:
 
 def test_the_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
     gateways, history = form(EUROS, guarded(DOUBLE), NEW_DEVICE, sql(FILL_DEVICE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.sql("UPDATE guest SET seen = 'by a'")
 
     def write_meanwhile(phase: str) -> None:
@@ -101,7 +102,8 @@ def test_a_failed_migration_changes_nothing_and_replication_goes_on(form: Form) 
 @pytest.mark.thorough
 def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(form: Form) -> None:
     gateways, history = form(EUROS)
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
 
     def die(phase: str) -> None:
         if phase == "migrated":
@@ -123,7 +125,8 @@ def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(f
 @pytest.mark.thorough
 def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form: Form) -> None:
     gateways, _ = form()
-    b, ticket = gateways.b, "1" * 32
+    b = gateways.b
+    ticket = "1" * 32
     b.migrations.step("begin", ticket, False)
     session = b.connect(application_name=SESSION_NAME + ticket)
     session.execute(DOUBLE)
@@ -172,7 +175,8 @@ def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
 def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     with pytest.raises(DBAPIError, match="it drops shared data"):
         b.migrate_by_hand(history)
     b.migrate_by_hand(history, "3")
@@ -199,7 +203,8 @@ def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) ->
 @pytest.mark.thorough
 def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history)
     gateways.power_cycle(a)
     assert gateways.settle() == ""
@@ -215,7 +220,8 @@ def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
 @pytest.mark.thorough
 def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.migrate_by_hand(history)
     gateways.fail_over()
     with pytest.raises(DBAPIError, match="has already written the shared rows"):
@@ -232,7 +238,8 @@ def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
 def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_past_it(form: Form) -> None:
     own_guard = f"if op.get_bind().exec_driver_sql('SELECT hsmx_cluster.leased()').scalar(): {sql(DOUBLE)}"
     gateways, history = form(own_guard, sql("INSERT INTO log VALUES (1)"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history, "2")
     assert gateways.settle() == ""
     a.migrate_by_hand(history, "2")
@@ -246,7 +253,8 @@ def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_pas
 @pytest.mark.thorough
 def test_by_hand_a_filled_table_is_copied_before_a_failover_whatever_the_firmware(form: Form) -> None:
     gateways, history = form(NEW_DEVICE, guarded(FILL_DEVICE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     for gateway in (b, a):
         gateway.migrate_by_hand(history)
     with pytest.raises(RequestRefused, match=r"public\.device has not been copied"):

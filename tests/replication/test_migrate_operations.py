@@ -29,7 +29,8 @@ PLANS = """plan = op.create_table("plan", sa.Column("id", sa.Integer(), primary_
 
 def test_the_command_takes_batch_mode_enums_and_bulk_inserts(form: Form) -> None:
     gateways, history = form(BATCH, ENUM, PLANS)
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     scope = Scope((GUEST, TableScope("public", "log", "bulk"), TableScope("public", "plan", "shared")))
     a.sql("UPDATE guest SET seen = 'by a'")
     b.migrate(history)
@@ -51,7 +52,8 @@ def test_the_command_takes_batch_mode_enums_and_bulk_inserts(form: Form) -> None
 @pytest.mark.parametrize(("name", "kind"), [("guest", "shared"), ("log", "bulk")])
 def test_the_command_renames_the_only_table_of_a_stream(form: Form, name: str, kind: str) -> None:
     gateways, history = form(f"op.rename_table({name!r}, 'renamed')")
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     scope = Scope((*(table for table in a.scope.tables if table.table != name), TableScope("public", "renamed", kind)))
     a.sql("INSERT INTO log VALUES (1)")
     assert b.migrate(history)["active"]
@@ -69,7 +71,8 @@ def test_the_command_renames_the_only_table_of_a_stream(form: Form, name: str, k
 
 def test_by_hand_a_volatile_default_is_copied_after_a_failover_too(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history)
     assert gateways.settle() == ""
     gateways.fail_over()
@@ -83,7 +86,8 @@ def test_by_hand_a_volatile_default_is_copied_after_a_failover_too(form: Form) -
 def test_by_hand_rows_written_meanwhile_get_one_default(form: Form, fails_over: bool) -> None:
     add = sql("ALTER TABLE guest ADD nights int DEFAULT 7")
     gateways, history = form(add, sql("ALTER TABLE guest ALTER nights SET DEFAULT 1"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history)
     a.sql("INSERT INTO guest VALUES (2)")
     assert gateways.settle() == ""
@@ -97,7 +101,8 @@ def test_by_hand_rows_written_meanwhile_get_one_default(form: Form, fails_over: 
 
 def test_by_hand_a_step_that_finds_no_row_on_the_passive_gateway_counts_as_skipped(form: Form) -> None:
     gateways, history = form(sql("INSERT INTO log SELECT id FROM guest WHERE price > 900"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history)
     a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
     with pytest.raises(RequestRefused, match="b lacks the shared rows"):

@@ -54,7 +54,8 @@ def codes(gateway: Gateway) -> list[str]:
 
 
 def test_passive_first_rows_flow_before_between_and_after(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, COLOUR, PRICE)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     migrate(migrations, b)
@@ -64,33 +65,39 @@ def test_passive_first_rows_flow_before_between_and_after(gateways: TwoGateways,
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour, price) VALUES (3, 'after', 'red', 9)")
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["before", "between", "after"]
+    assert compared(gateways) == []
+    assert codes(b) == ["before", "between", "after"]
     rows = "SELECT id, colour, price FROM voucher ORDER BY id"
     assert a.execute(rows) == b.execute(rows) == [(1, None, 7), (2, None, 7), (3, "red", 9)]
     assert a.execute("SELECT * FROM alembic_version") == b.execute("SELECT * FROM alembic_version") == [("2",)]
 
 
 def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, COLOUR)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     gateways.settle(a, b)
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour) VALUES (2, 'stopped', 'red')")
     (finding,) = compared(gateways)
-    assert finding.blocking and finding.key == "schema_column_missing" and "migration on gw-b" in finding.remedy
+    assert finding.blocking
+    assert finding.key == "schema_column_missing"
+    assert "migration on gw-b" in finding.remedy
     wait_for(lambda: "colour" in checks.last_failure(b.connection))
     assert codes(b) == ["before"]
     migrate(migrations, b)
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["before", "stopped"]
+    assert compared(gateways) == []
+    assert codes(b) == ["before", "stopped"]
     assert b.execute("SELECT colour FROM voucher WHERE id = 2") == [("red",)]
 
 
 def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
     """The script of docs/shared-data.md."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'x')")
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, f"{COLOUR}\n    if may_write(op.get_bind()):\n        {fill}")
@@ -109,7 +116,8 @@ def test_a_migration_that_writes_rows_on_the_passive_is_undone(gateways: TwoGate
 
 
 def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, BILL)
     for gateway in (b, a):
         migrate(migrations, gateway)
@@ -122,7 +130,8 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
 
 def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
     """Both gateways have made a table anew, and the passive one follows it again; it is not published again yet."""
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.execute("INSERT INTO room VALUES ('north', 1)")
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, ROOM_ANEW)
@@ -139,19 +148,22 @@ def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
 ) -> None:
     """Commits had waited for both gateways, and the row was never sent: a subscription knows tables by their names."""
     made_anew(gateways, tmp_path)
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
     assert "copied again: room" in checks.resync_recreated(b.connection, a.connection)[0]
     gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
-    assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)] and b.quarantine() == ()
+    assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
+    assert b.quarantine() == ()
     assert checks.resync_recreated(b.connection, a.connection) == []
 
 
 def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways, tmp_path: Path) -> None:
     made_anew(gateways, tmp_path)
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     fork = gateways.promote(b, a)
     subscriptions.publish(b.connection, SCOPE)
     gateways.rejoin(a, b, fork)
@@ -160,7 +172,8 @@ def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways
 
 
 def test_a_column_that_is_dropped_on_the_active_first(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, 'op.drop_column("voucher", "minutes")')
     migrate(migrations, a)
     assert not any(one.blocking for one in compared(gateways))
@@ -169,4 +182,5 @@ def test_a_column_that_is_dropped_on_the_active_first(gateways: TwoGateways, tmp
     migrate(migrations, b)
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'after')")
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["between", "after"]
+    assert compared(gateways) == []
+    assert codes(b) == ["between", "after"]

@@ -116,7 +116,8 @@ class Spied:
 def test_no_kind_of_host_code_runs_as_superuser_from_forming_to_migration(pair: Pair) -> None:
     spied = Spied(pair)
     with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as both:
-        a, b = both.a, both.b
+        a = both.a
+        b = both.b
         both.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
         both.app(a, "INSERT INTO visit VALUES ('sad', '{1}', 'a'), ('glad', '{2}', 'a')")
         both.app(a, "INSERT INTO usage VALUES (1, 'wan')")

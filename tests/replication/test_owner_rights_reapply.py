@@ -28,7 +28,8 @@ CREATE CONSTRAINT TRIGGER later AFTER INSERT ON sale INITIALLY DEFERRED
 def test_no_kind_of_host_code_runs_as_superuser_when_changes_are_applied_again(pair: Pair) -> None:
     spied = Spied(pair)
     with closing(Hosted(pair, EVERY_KIND + CHECKING, SCOPE)) as both:
-        a, b = both.a, both.b
+        a = both.a
+        b = both.b
         both.settle(a, b)
         fork = both.promote(b, a)
         both.app(a, "INSERT INTO sale (id, price) VALUES (50, 5); UPDATE sale SET price = 7 WHERE id = 1")

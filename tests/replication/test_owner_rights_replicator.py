@@ -39,7 +39,8 @@ def test_no_kind_of_host_code_runs_as_superuser(pair: Pair, tmp_path: Path, monk
     )
     with closing(MigratingPair(pair, history, Scope((*SCOPE.tables, LINK)), monkeypatch)) as gateways:
         assert spied.kinds() >= {"truncate", "domain", "index"}
-        a, b = gateways.a, gateways.b
+        a = gateways.a
+        b = gateways.b
         for gateway in (a, b):
             gateway.replicator.audit.audit()
         assert spied.kinds() >= {"planner"}

@@ -84,7 +84,9 @@ def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
     relation = draw(relations())
     rows = st.tuples(*[VALUES] * len(relation.columns))
     head = struct.pack(">I", relation.id)
-    new, old, mark = draw(rows), draw(rows), draw(st.sampled_from([b"K", b"O"]))
+    new = draw(rows)
+    old = draw(rows)
+    mark = draw(st.sampled_from([b"K", b"O"]))
     which = draw(st.sampled_from("IUVDT"))
     if which == "I":
         return relation, b"I" + head + b"N" + row_bytes(new), Insert(relation, new)
@@ -144,12 +146,14 @@ def test_any_bytes_give_a_message_or_the_typed_error(data: bytes) -> None:
     try:
         decoder.decode(data)
     except MalformedMessage as error:
-        assert error.message and error.remedy
+        assert error.message
+        assert error.remedy
 
 
 @given(POSITIONS, POSITIONS, st.integers(-(2**40), 2**55), st.integers(0, 2**32 - 1))
 def test_begin_and_commit(first: int, second: int, microseconds: int, xid: int) -> None:
-    decoder, moment = Decoder(), EPOCH + timedelta(microseconds=microseconds)
+    decoder = Decoder()
+    moment = EPOCH + timedelta(microseconds=microseconds)
     assert decoder.decode(b"B" + struct.pack(">QqI", first, microseconds, xid)) == Begin(first, moment, xid)
     assert decoder.decode(b"C\0" + struct.pack(">QQq", first, second, microseconds)) == Commit(first, second, moment)
 
@@ -238,7 +242,8 @@ def test_what_a_real_server_sends(pair: Pair) -> None:
     assert [each.old for each in by_kind[Delete]] == [("2", None, None, None, None)]
     (truncate,) = by_kind[Truncate]
     assert {each.table for each in truncate.relations} == {"voucher", "log"}
-    assert truncate.cascade and truncate.restart_identity
+    assert truncate.cascade
+    assert truncate.restart_identity
     assert [(each.prefix, each.content) for each in by_kind[Message]] == [("note", b"text")]
     assert {each.name for each in by_kind[Type]} == {"state"}
     for begin, commit in zip(by_kind[Begin], by_kind[Commit], strict=True):

@@ -57,7 +57,8 @@ def test_a_frozen_server_runs_but_does_not_answer_until_it_thaws(pair: Pair) -> 
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
     pair.a.freeze()
-    assert pair.a.running() and not pair.a.ready()
+    assert pair.a.running()
+    assert not pair.a.ready()
     assert pair.b.ready()
     pair.a.thaw()
     assert _count(pair.a) == 0

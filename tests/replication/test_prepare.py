@@ -33,7 +33,8 @@ def test_a_stock_server_becomes_ready(ready: Ready) -> None:
         "database_tls",
     }
     changed = {change.what: change for change in ready.first.changes}
-    assert changed["wal_level"].after == "logical" and changed["wal_level"].restart
+    assert changed["wal_level"].after == "logical"
+    assert changed["wal_level"].restart
     assert changed["wal_level"].before == "replica"
     assert not changed["wal_sender_timeout"].restart
     assert changed["listen_addresses"].after == "localhost, 127.0.0.1, 127.0.0.3"
@@ -58,7 +59,8 @@ def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Re
 
 
 def test_a_second_run_changes_nothing(ready: Ready) -> None:
-    assert ready.again.changes == () and ready.again.restart
+    assert ready.again.changes == ()
+    assert ready.again.restart
     with ready.server.connect() as connection:
         content = hba(ready.server).read_bytes()
         done = prepare(connection, LINKS, ready.credentials)

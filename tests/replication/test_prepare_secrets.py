@@ -30,17 +30,20 @@ def test_servers_of_the_tests_are_from_one_image(pair: Pair) -> None:
 
 
 def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> None:
-    path, former = tmp_path / "database.json", ready.credentials
+    path = tmp_path / "database.json"
+    former = ready.credentials
     former.save(path)
     Replicator().renew_secrets(former.dsn, str(path))
     renewed = Credentials.load(path)
-    assert renewed is not None and renewed.certificate != former.certificate
+    assert renewed is not None
+    assert renewed.certificate != former.certificate
     with pytest.raises(DatabaseFailure, match="password authentication failed") as caught:
         connect(former.dsn)
     assert "flask cluster database prepare" in caught.value.remedy
     assert (ready.server.data / "server.crt").read_text() == renewed.certificate
     with ready.server.connect() as connection:
-        assert check(connection) == [] and prepare(connection, stored=renewed).changes == ()
+        assert check(connection) == []
+        assert prepare(connection, stored=renewed).changes == ()
         # As after a power cut amid it: the server starts, and preparing mends the rest.
         connection.execute("ALTER SYSTEM SET ssl = off")
         (ready.server.data / "server.key").write_bytes(new_certificate()[1])

@@ -66,7 +66,8 @@ def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(fo
     unseen = draw(a)
     a.server.freeze()
     fork = b.promote(2)
-    assert fork.term == 2 and fork.lsn != "0/0"
+    assert fork.term == 2
+    assert fork.lsn != "0/0"
     assert rows(b, "SELECT term, fork_lsn::text FROM hsmx_cluster.node") == [(2, fork.lsn)]
     assert_disjoint(first, unseen, draw(b))
 
@@ -186,7 +187,8 @@ def test_a_promotion_can_be_repeated(following: tuple[Side, Side]) -> None:
     kept = rows(b, f"SELECT term, fork_lsn FROM hsmx_cluster.node WHERE fork_lsn >= '{fork.lsn}'::pg_lsn")
     b.tend_active()
     b.promote(2)
-    assert kept and rows(b, "SELECT term, fork_lsn FROM hsmx_cluster.node") == kept
+    assert kept
+    assert rows(b, "SELECT term, fork_lsn FROM hsmx_cluster.node") == kept
 
 
 def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gateway(
@@ -218,7 +220,8 @@ def test_a_promotion_finds_its_statements_planned_and_leaves_them_so(following: 
     planned = "SELECT statement, prepare_time FROM pg_prepared_statements WHERE statement ~ 'count.setval'"
     before = b.promoter.execute(planned).fetchall()
     b.promote(2)
-    assert before and b.promoter.execute(planned).fetchall() == before
+    assert before
+    assert b.promoter.execute(planned).fetchall() == before
 
 
 # Demotion ------------------------------------------------------------------------------------------------------------

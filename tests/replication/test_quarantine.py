@@ -184,14 +184,17 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, m
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
     page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
-    assert len(page["rows"]) == 1 and page["after"] == page["rows"][0]["id"]
+    assert len(page["rows"]) == 1
+    assert page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
-    seen, after = 1, page["after"]
+    seen = 1
+    after = page["after"]
     while after is not None:
         page = quarantine_view.page(
             two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
-        seen, after = seen + len(page["rows"]), page["after"]
+        seen = seen + len(page["rows"])
+        after = page["after"]
     assert seen == 60
     assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
@@ -225,7 +228,9 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
 def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     many = "SELECT n, n, 1, false, repeat(chr(233), 200000) FROM generate_series(201, 260) n"
     rejoined(two, f"INSERT INTO voucher {many}")
-    own, ids, after = two.a.connection, [], 0
+    own = two.a.connection
+    ids = []
+    after = 0
     while True:
         page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
         assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
@@ -235,9 +240,12 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
     brief = quarantine_view.page(own, Filter(state="kept", limit=50), {}, two.scope)
-    assert len(brief["rows"]) > 20 and all(row["shortened"] for row in brief["rows"])
-    assert brief["rows"][0]["new_row"]["photo"].endswith("…") and brief["rows"][0]["new_row"]["id"] == "201"
-    assert brief["tables"] == [{"table": "public.voucher", "rows": 60}] and brief["waiting"] == 60
+    assert len(brief["rows"]) > 20
+    assert all(row["shortened"] for row in brief["rows"])
+    assert brief["rows"][0]["new_row"]["photo"].endswith("…")
+    assert brief["rows"][0]["new_row"]["id"] == "201"
+    assert brief["tables"] == [{"table": "public.voucher", "rows": 60}]
+    assert brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
     assert quarantine_view.page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
@@ -245,8 +253,10 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
     (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
     row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"}, two.scope)
-    assert row["text"].startswith("voucher lost created ") and row["text"].endswith("on gw-a")
-    assert not row["shortened"] and len(row["new_row"]["photo"]) == 50000
+    assert row["text"].startswith("voucher lost created ")
+    assert row["text"].endswith("on gw-a")
+    assert not row["shortened"]
+    assert len(row["new_row"]["photo"]) == 50000
     with pytest.raises(RequestRefused, match="no change"):
         quarantine_view.single(two.a.connection, kept.id + 1000, {}, two.scope)
 
@@ -259,7 +269,8 @@ def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGa
     two.b.execute("UPDATE voucher SET minutes = 6 WHERE id = 1")
     with pytest.raises(DataConflict) as caught:
         again(two, update, overwrite=True, seen=seen)
-    assert caught.value.present is not None and caught.value.present["minutes"] == "6"
+    assert caught.value.present is not None
+    assert caught.value.present["minutes"] == "6"
     again(two, update, overwrite=True, seen=caught.value.seen)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
@@ -294,7 +305,8 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
         "999",
         "5",
     )
-    assert found.as_dict()["kind"] == "changed" and found.remedy
+    assert found.as_dict()["kind"] == "changed"
+    assert found.remedy
     assert conflict(two, delete).kind == "changed"
     again(two, update, overwrite=True)
     again(two, delete, overwrite=True)
@@ -309,7 +321,8 @@ def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways)
         "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
         "UPDATE voucher SET minutes = 9 WHERE id = 7",
     )
-    assert first.old_row and (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
+    assert first.old_row
+    assert (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
     two.b.execute("UPDATE voucher SET photo = 'new' WHERE id = 1; DELETE FROM stay; DELETE FROM voucher WHERE id = 7")
     assert conflict(two, first).kind == "changed"
     assert conflict(two, gone).kind == "gone"
@@ -369,10 +382,13 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
         f"UPDATE voucher SET photo = {BIG} WHERE id = 1",
     )
     told = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
-    assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
-    assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
+    assert told["shortened"]
+    assert len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
+    assert told["new_row"]["photo"].endswith("…")
+    assert told["new_row"]["code"] == "large"
     page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
-    assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
+    assert len(page["rows"]) == 3
+    assert len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)"
     )[0]
@@ -381,7 +397,8 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
     pieces = [""]
     while len("".join(pieces)) < longest:
         pieces.append(view.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])
-    assert kept[1].new_row and "".join(pieces) == kept[1].new_row["photo"]
+    assert kept[1].new_row
+    assert "".join(pieces) == kept[1].new_row["photo"]
     for which, column in (("old_row", "none"), ("key", "photo")):
         with pytest.raises(RequestRefused, match="no such value"):
             view.value(kept[1].id, which, column, 0)

@@ -91,7 +91,8 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
     )
     monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
     monkeypatch.setattr(bulk, "MARK_ROWS", 900)
-    mark, sizes = work.own.mark_transactions, []
+    mark = work.own.mark_transactions
+    sizes = []
 
     def counted(ids: list[int], before: Any, after: Any) -> dict[str, Any]:
         sizes.append(len(ids))
@@ -103,7 +104,9 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
 
     work.verbs["mark_transactions"] = counted
     found = work.do("discard")
-    assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
+    assert found["stopped"]
+    assert found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS
+    assert found["total"] == 10_000
     work.verbs["mark_transactions"] = mark
     assert work.do("discard")["done"] == 10_000 - 3 * bulk.MARK_ROWS
     assert work.states() == {"discarded": 10_000}
@@ -124,7 +127,8 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     first, former = found["sets"]
     assert found["database"] == two.a.server.database
     assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
-    assert first["kept_at"].endswith("+00:00") and first["bytes"] >= 16_384
+    assert first["kept_at"].endswith("+00:00")
+    assert first["bytes"] >= 16_384
     assert {(one["table"], one["copy"], one["rows"]) for one in first["listed"]} == {
         ("public.voucher", "public.voucher", 50),
         ("public.guest", "public.guest", 2),

@@ -41,7 +41,8 @@ def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
         write_fence.arm(agent, SCOPE)
 
         answer = client.post("/voucher/1")
-        assert answer.status_code == 409 and "This gateway is passive" in answer.text
+        assert answer.status_code == 409
+        assert "This gateway is passive" in answer.text
         assert client.post("/voucher/1", json={}).json["error"]["code"] == "not_active"
         assert client.post("/note/1").text == "added"
         client.application.config["PROPAGATE_EXCEPTIONS"] = False

@@ -18,7 +18,8 @@ from flask_hsmx_cluster.replication.connections import DatabaseFailure, fetch_on
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
-from flask_hsmx_cluster.replication.quarantine.store import FOUND_BY_COMPARISON, QuarantinedRow
+from flask_hsmx_cluster.replication.quarantine.filter import FOUND_BY_COMPARISON
+from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow
 from flask_hsmx_cluster.replication.row_resync import Replacement
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.subscriptions import slot_of
@@ -258,7 +259,8 @@ def test_a_gateway_that_was_promoted_amid_its_rejoin_is_compared_with(
         two.rejoin(two.a, two.b, fork)
     fork = two.promote(two.a, two.b)
     rejoined = two.rejoin(two.b, two.a, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "took over before its own resync" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"}
+    assert "took over before its own resync" in rejoined.reasons[0]
     assert ("voucher", "delete", ("9",)) in words(two.b.quarantine())
     assert not any(row.note == FOUND_BY_COMPARISON for row in two.b.quarantine())
     two.settle(two.a, two.b)
@@ -273,7 +275,8 @@ def test_a_large_backlog_is_replaced_in_bulk(two: TwoGateways) -> None:
         "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900",
     )
     rejoined = two.rejoin(two.a, two.b, fork, most_applied=100_000)
-    assert rejoined.ways["hsmx_cluster"] == "replace" and not rejoined.kept
+    assert rejoined.ways["hsmx_cluster"] == "replace"
+    assert not rejoined.kept
     assert rejoined.replaced == 1901
     together(two)
 
@@ -369,7 +372,8 @@ def test_a_lost_slot_there_means_comparing_but_quarantine_stays_exact(two: TwoGa
     two.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, two.a.id))
     rejoined = two.rejoin(two.a, two.b, fork)
     assert rejoined.ways["hsmx_cluster"] == "compare"
-    assert len(two.a.quarantine()) == 13 and not any(row.note == FOUND_BY_COMPARISON for row in two.a.quarantine())
+    assert len(two.a.quarantine()) == 13
+    assert not any(row.note == FOUND_BY_COMPARISON for row in two.a.quarantine())
     together(two)
 
 
@@ -406,7 +410,8 @@ def test_a_gateway_that_went_back_in_time_is_compared(two: TwoGateways) -> None:
     two.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
     assert "start number 1" in went_back(two.a.connection, two.a.id, fork.lsn, two.b.connection)
     rejoined = two.rejoin(two.a, two.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "went back in time" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"}
+    assert "went back in time" in rejoined.reasons[0]
     together(two)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
     assert went_back(two.b.connection, two.b.id, "0/0", two.a.connection) == ""
@@ -437,12 +442,14 @@ def test_a_stream_that_is_new_is_compared(two: TwoGateways) -> None:
     two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     assert set(two.rejoin(two.b, two.a, fork).ways.values()) == {"compare"}
     two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal and two.b.quarantine() == ()
+    assert two.verify(two.a, two.b).equal
+    assert two.b.quarantine() == ()
 
 
 def test_and_back_again(two: TwoGateways) -> None:
     """Each becomes active in turn, and loses something."""
-    new, old = two.b, two.a
+    new = two.b
+    old = two.a
     for number in range(4):
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
             new.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
@@ -497,7 +504,8 @@ def test_random_writes_on_both_sides(two: TwoGateways) -> None:
 
 def random_write(gateway: Gateway, chance: random.Random) -> int:
     """Make one random transaction; returns how many shared rows it changed."""
-    number, other = chance.randint(1, 60), chance.randint(1, 60)
+    number = chance.randint(1, 60)
+    other = chance.randint(1, 60)
     guest = str(uuid.UUID(int=number))
     statements = chance.sample(
         [
@@ -539,5 +547,6 @@ def test_a_worker_that_postgresql_has_started_by_itself_makes_room_for_a_replace
     two.settle(two.b, two.a)
     two.b.execute("INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n")
     rejoined = two.rejoin(two.a, two.b, fork, most_applied=-1)
-    assert set(rejoined.ways.values()) == {"replace"} and not rejoined.kept
+    assert set(rejoined.ways.values()) == {"replace"}
+    assert not rejoined.kept
     together(two)

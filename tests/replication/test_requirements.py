@@ -22,11 +22,13 @@ def why(pair: Pair, *addresses: str) -> list[str]:
 def test_the_cause_is_told_for_each_address_without_a_socket(pair: Pair) -> None:
     assert why(pair, "127.0.0.1", "127.0.0.3", "192.0.2.1", "2001:db8::1") == [], "it listens, or it is not ours"
     (found,) = why(pair, "127.0.0.1", LATER)
-    assert f"listen on {LATER}" in found and f"prepare --listen {LATER}" in found
+    assert f"listen on {LATER}" in found
+    assert f"prepare --listen {LATER}" in found
     with connect(pair.a.dsn) as connection:
         connection.execute(f"ALTER SYSTEM SET listen_addresses = '127.0.0.1, {LATER}'".encode())
     (found,) = why(pair, "127.0.0.1", LATER)
-    assert "not been restarted since" in found and "prepare" not in found
+    assert "not been restarted since" in found
+    assert "prepare" not in found
 
 
 def test_it_is_among_what_is_seen_of_the_database(pair: Pair) -> None:

@@ -132,7 +132,8 @@ def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: p
     two.a.execute("SELECT pg_switch_wal()")  # from now on the position alone tells nothing
     two.a.execute("INSERT INTO log VALUES (2, 'new')")
     assert set(two.rejoin(two.b, two.a, fork).ways.values()) == {"compare"}
-    assert len(two.b.quarantine()) == 500 and two.b.execute("SELECT FROM hsmx_cluster.dirty_key") == []
+    assert len(two.b.quarantine()) == 500
+    assert two.b.execute("SELECT FROM hsmx_cluster.dirty_key") == []
     two.settle(two.a, two.b)
     assert two.verify(two.a, two.b).equal
     two.a.execute("INSERT INTO voucher VALUES (1001, 'later'); INSERT INTO log VALUES (3, 'later')")
@@ -167,7 +168,8 @@ def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_i
     fork = two.promote(two.b, two.a)
     grow_past(two.a, fork.lsn)
     rejoined = two.rejoin(two.a, two.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "This gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"}
+    assert "This gateway's database went back" in rejoined.reasons[0]
     two.settle(two.b, two.a)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert two.verify(two.b, two.a).equal
@@ -202,7 +204,8 @@ def test_a_passive_gateway_that_was_put_back_is_compared(two: TwoGateways, late:
     flush_control_of_b(two).ensure_running()
     wait_for(lambda: not any(stream.enabled for stream in subscriptions.streams(two.b.connection)))
     rejoined = two.rejoin(two.b, two.a, two.promote(two.a, two.b))
-    assert set(rejoined.ways.values()) == {"compare"} and "This gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"}
+    assert "This gateway's database went back" in rejoined.reasons[0]
     two.settle(two.a, two.b)
     assert two.verify(two.a, two.b).equal
     assert may_follow(two), "once is enough"
@@ -217,7 +220,8 @@ def test_a_gateway_that_was_put_back_and_became_active_is_compared_with(two: Two
     two.b.restart()
     timelines.number(two.b.connection, two.b.id)
     rejoined = two.rejoin(two.a, two.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "active gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"}
+    assert "active gateway's database went back" in rejoined.reasons[0]
     assert [row.key for row in two.a.quarantine()] == [{"id": "1"}]
     two.settle(two.b, two.a)
     assert two.verify(two.b, two.a).equal

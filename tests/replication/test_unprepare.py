@@ -79,7 +79,8 @@ def _then_off(step: Callable[..., object]) -> Callable[..., None]:
 
 def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path: Path) -> None:
     """It noted no former values."""
-    before, path = _found(server), tmp_path / "database.json"
+    before = _found(server)
+    path = tmp_path / "database.json"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, (), path)
@@ -90,11 +91,13 @@ def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path
     server.stop()
     server.start()
     after = _found(server)
-    assert before["settings"] - after["settings"] == {("max_wal_senders", "5")} and after["files"] == before["files"]
+    assert before["settings"] - after["settings"] == {("max_wal_senders", "5")}
+    assert after["files"] == before["files"]
 
 
 def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    before, path = _found(server), tmp_path / "database.json"
+    before = _found(server)
+    path = tmp_path / "database.json"
     commands.prepare(server.dsn, None, LINKS, path)
     server.stop()
     server.start()
@@ -113,7 +116,9 @@ def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, mo
             with pytest.raises(PowerLoss):
                 commands.unprepare(server.dsn, None, path, force=True)
     last = commands.unprepare(server.dsn, None, path, force=False)
-    assert last.restart and last.kept == () and not path.exists()
+    assert last.restart
+    assert last.kept == ()
+    assert not path.exists()
     server.stop()
     server.start()
     assert _found(server) == before

@@ -44,7 +44,8 @@ def one_table(pair: Pair, definition: str) -> TwoGateways:
 def test_equal_whatever_the_chunks(two: TwoGateways, chunk: int) -> None:
     seen: list[VerifyProgress] = []
     result = two.verify(two.a, two.b, chunk=chunk, progress=seen.append)
-    assert result.equal and {table.table for table in result.tables} == {
+    assert result.equal
+    assert {table.table for table in result.tables} == {
         "voucher",
         "room",
         "guest",
@@ -86,7 +87,9 @@ def test_many_differences_are_bounded(two: TwoGateways, monkeypatch: pytest.Monk
     monkeypatch.setattr(verify_module, "MAX_KEYS", 10)
     two.b.execute("UPDATE voucher SET minutes = -1")
     (voucher,) = (table for table in two.verify(two.a, two.b, chunk=20).tables if table.table == "voucher")
-    assert len(voucher.differing) == 10 and voucher.incomplete and not voucher.equal
+    assert len(voucher.differing) == 10
+    assert voucher.incomplete
+    assert not voucher.equal
 
 
 def test_writes_that_are_under_way_are_no_difference(two: TwoGateways) -> None:
@@ -151,7 +154,8 @@ def test_a_table_without_key_is_compared_as_a_whole(pair: Pair) -> None:
     assert two.verify(two.a, two.b).equal
     two.b.execute("INSERT INTO note VALUES ('a')")
     (note,) = (table for table in two.verify(two.a, two.b).tables if table.table == "note")
-    assert note.differing == ((),) and not note.key_columns
+    assert note.differing == ((),)
+    assert not note.key_columns
     two.close()
 
 

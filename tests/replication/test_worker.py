@@ -94,7 +94,8 @@ def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) ->
     commit_mode.set_name(side.connection, SUBSCRIPTION)
     assert slots(side) == [slot_name(side.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
-    assert slots(side) == [] and commit_mode.name(side.connection) == ""
+    assert slots(side) == []
+    assert commit_mode.name(side.connection) == ""
     side.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
     side.close()
     replicator.close()
@@ -251,7 +252,8 @@ def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, m
     replicator = replicator_of(b)
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     wait_until(lambda: subscriptions.streams(b.connection)[0].worker_pid is None)
-    replicator._applied, replicator._peer_dsn = {SUBSCRIPTION: "FF/0"}, a.server.dsn
+    replicator._applied = {SUBSCRIPTION: "FF/0"}
+    replicator._peer_dsn = a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
     replicator.follow({})
     replicator.promote(2, boot_time_s() + 60)
@@ -266,9 +268,11 @@ def test_a_process_that_was_told_nothing_forgets_what_an_earlier_one_left_and_no
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     left.forget(side.server.dsn, "c" * 32)
-    assert slots(side) and schema.installed(side.connection)
+    assert slots(side)
+    assert schema.installed(side.connection)
     left.forget(side.server.dsn, NODE_IDS[0])
-    assert not slots(side) and not schema.installed(side.connection)
+    assert not slots(side)
+    assert not schema.installed(side.connection)
     side.connection.execute("INSERT INTO voucher VALUES (1)")
     left.forget(side.server.dsn, NODE_IDS[0])
     side.close()
@@ -313,7 +317,8 @@ def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str
     if verb == "forget":
         assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
-    assert slots(b) == [] and not any(stream.enabled for stream in subscriptions.streams(b.connection))
+    assert slots(b) == []
+    assert not any(stream.enabled for stream in subscriptions.streams(b.connection))
     for one in (a, b, replicator):
         one.close()
 

@@ -47,7 +47,8 @@ class Link:
         return True
 
     def receive(self) -> list[dict[str, Any]] | None:
-        found, self.inbox = self.inbox, []
+        found = self.inbox
+        self.inbox = []
         return found if self.runs else None
 
     def end(self) -> None:
@@ -67,7 +68,8 @@ class Link:
                 self._ask(**arguments)
 
     def _begin(self) -> int:
-        self._number, self._busy = self._number + 1, True
+        self._number = self._number + 1
+        self._busy = True
         return self._number
 
     def _done(self, number: int) -> None:
@@ -76,7 +78,8 @@ class Link:
             self._next()
 
     def _leave(self) -> None:
-        world, name = self.world, self.machine.name
+        world = self.world
+        name = self.machine.name
         if not self._leased:
             return
         self._leased = False
@@ -88,7 +91,8 @@ class Link:
 
     def _ask(self, turn: int, ttl_s: int, **_names: str) -> None:
         """Ask for the key; its lease counts from the first step, what is decided from the last one."""
-        number, world = self._begin(), self.world
+        number = self._begin()
+        world = self.world
         message = {"event": "answer", "turn": turn, "word": "silent", "at": self.machine.clocks.boot_s()}
         if world.refuses:
             self._answer(number, message)
@@ -99,14 +103,16 @@ class Link:
 
     def _decide(self, number: int, message: dict[str, Any], until: float) -> None:
         """Where nobody has the key, it is this gateway's."""
-        world, name = self.world, self.machine.name
+        world = self.world
+        name = self.machine.name
         if number != self._number or not world.answers(name):
             return
         self._leased = True
         if world.owner == name or world.now >= world.until:
             world.owner = ""
         if not world.owner:
-            world.owner, world.until = name, until
+            world.owner = name
+            world.until = until
         word = "granted" if world.owner == name else "denied"
         world.asked.append((name, WORDS[word]))
         world.at(world.delay_s / 2, self._bring, number, {**message, "word": word})
@@ -146,7 +152,8 @@ class ArbiterWorld(World):
         self.rate = 1.0  #: of its clock
         self.questions = 0
         self.asked: list[tuple[str, ArbiterReply]] = []  #: who asked, and what it was told
-        self.owner, self.until = "", 0.0
+        self.owner = ""
+        self.until = 0.0
         self.links: dict[str, Link] = {}
 
     def answers(self, name: str) -> bool:
@@ -174,13 +181,15 @@ class ArbiterWorld(World):
 
         :param carriers: the cables were direct ones: both see the carriers go.
         """
-        self.cut, self.isolated = ALL_PATHS, True
+        self.cut = ALL_PATHS
+        self.isolated = True
         for name in ("a", "b") if carriers else ():
             for port in ("sync0", "backup0"):
                 self.set_carrier(name, port, False)
 
     def heal(self) -> None:
-        self.cut, self.isolated = frozenset(), False
+        self.cut = frozenset()
+        self.isolated = False
         for name in ("a", "b"):
             for port in ("sync0", "backup0"):
                 self.set_carrier(name, port, self.other(name).powered)

@@ -21,7 +21,9 @@ class Clocks:
 
     def __init__(self, world: SimpleNamespace) -> None:
         self._world = world
-        self._epoch, self._base, self.rate = 0.0, 0.0, 1.0
+        self._epoch = 0.0
+        self._base = 0.0
+        self.rate = 1.0
         self.wall_offset_s = 0.0
         self.stood_s = 0.0  #: for how long it stood still in all
         self.reading_s = 0.0  #: what the shipped code reads; time stands still while it works
@@ -42,7 +44,8 @@ class Clocks:
 
     def boot(self, shows_s: float) -> None:
         """The machine has booted: its clock begins anew."""
-        self._epoch, self._base = self._world.now, shows_s
+        self._epoch = self._world.now
+        self._base = shows_s
 
     def read(self) -> float:
         """Read the clock, for all who ask until it is read again."""

@@ -26,7 +26,8 @@ LOOKS_OF_THE_AGENT = 4
 #: A commit is with the other gateway after this time, s.
 STREAM_S = 0.002
 #: A rejoin takes this long, s; to follow on where nothing was written meanwhile this long.
-REJOIN_S, FOLLOW_S = 1.5, 0.3
+REJOIN_S = 1.5
+FOLLOW_S = 0.3
 #: So many writes that both have are kept.
 SAFE_KEPT = 200
 
@@ -63,7 +64,8 @@ class Database:
         return None
 
     def receive(self) -> list[dict[str, Any]]:
-        found, self.inbox = self.inbox, []
+        found = self.inbox
+        self.inbox = []
         return found
 
     def send(self, verb: str, **arguments: Any) -> bool:
@@ -101,7 +103,8 @@ class Database:
 
     def crash(self) -> None:
         """The server ends at once: the right to write is gone, and who waited is told nothing."""
-        self.term, self.waiting = None, []
+        self.term = None
+        self.waiting = []
         self.follows = self.rejoins_at = None
 
     # What the replicator does -------------------------------------------------------------------------------
@@ -109,7 +112,8 @@ class Database:
     def _promote(self, term: int, until_s: float) -> tuple[dict[str, Any], bool]:
         ok = not self.broken
         if ok and not self.silent:
-            self.term, self.until_s = term, until_s
+            self.term = term
+            self.until_s = until_s
             self.follows = self.rejoins_at = None
             if self.machine.world.replication is not None:
                 self.machine.world.replication.promoted(self)
@@ -165,7 +169,8 @@ class Database:
         replication = self.machine.world.replication
         if replication is None:
             return
-        waiting, self.waiting = self.waiting, []
+        waiting = self.waiting
+        self.waiting = []
         for number in waiting:
             if number in self.machine.peer.database.rows:
                 replication.acknowledge(number, both=True)
@@ -248,12 +253,14 @@ class Replication:
 
     def _stream(self, machine: Machine) -> None:
         """What was written is applied on the other gateway, and who waited for that is told."""
-        database, other = machine.database, machine.peer.database
+        database = machine.database
+        other = machine.peer.database
         if other.follows != (machine.name, database.term) or not (self._lives(other) and self._linked()):
             return
         other.rows |= database.rows
         if self._lives(database):
-            waiting, database.waiting = database.waiting, []
+            waiting = database.waiting
+            database.waiting = []
             for number in waiting:
                 self.acknowledge(number, both=True)
 
@@ -266,7 +273,8 @@ class Replication:
             if self._looks % LOOKS_OF_THE_AGENT == 0:
                 away = machine.database.broken or machine.database.silent
                 machine.tell(events.HealthReport(Cause(CauseKind.DATABASE), away))
-            database, other = machine.database, machine.peer.database
+            database = machine.database
+            other = machine.peer.database
             if not database.takes_writes() or not self._lives(database):
                 continue
             self._rejoin(machine, other)
@@ -279,7 +287,8 @@ class Replication:
 
     def _rejoin(self, active: Machine, other: Database) -> None:
         """Set aside what only the other one has, then make its tables those of the active gateway."""
-        database, core = active.database, other.machine.core
+        database = active.database
+        core = other.machine.core
         source = (active.name, database.term or 0)
         if other.follows == source:
             return
@@ -300,7 +309,9 @@ class Replication:
         elif self.world.now >= other.rejoins_at:
             other.quarantine |= other.rows - database.rows
             other.rows = set(database.rows)
-            other.follows, other.rejoins_at, other.term = source, None, None
+            other.follows = source
+            other.rejoins_at = None
+            other.term = None
 
     def _forget_what_is_safe(self, one: Database, other: Database) -> None:
         """What both have had at one time needs no further look: the sets stay small."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.agent.store.background_writer import AGAIN_S
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -65,7 +65,8 @@ class SimulatedWriter:
     """
 
     def __init__(self, machine: Machine, delay_s: float = 0.01) -> None:
-        self.machine, self.delay_s = machine, delay_s
+        self.machine = machine
+        self.delay_s = delay_s
         self.store = NodeStore()
         self.dropped = self.reserved = 0
         self._kept: dict[str, Callable[[], Any]] = {}
@@ -88,7 +89,9 @@ class SimulatedWriter:
 
     def lose(self) -> None:
         """The agent has ended: what waits is not written."""
-        self._jobs, self._kept, self.reserved = deque(), {}, 0
+        self._jobs = deque()
+        self._kept = {}
+        self.reserved = 0
 
     def _try(self, name: str) -> None:
         job = self._kept.pop(name, None)

@@ -383,7 +383,8 @@ def _unpart(world: ArbiterWorld, _fault: Fault) -> None:
 
 
 def _arbiter_away(world: ArbiterWorld, fault: Fault) -> None:
-    world.away, world.refuses = fault.which == "", fault.which == "refuses"
+    world.away = fault.which == ""
+    world.refuses = fault.which == "refuses"
 
 
 def _arbiter_back(world: ArbiterWorld, _fault: Fault) -> None:
@@ -485,7 +486,8 @@ KINDS: dict[str, Kind] = {
     "arbiter_process": Kind(_of_arbiter(_process_dies), _of_arbiter(_process_is_back), _lasting(0.05, 2), 4),
 }
 #: Of an episode: how many faults, and how long after the first one each other one may begin, s.
-COUNTS, APART_S = [1, 1, 2, 2, 3, 4], [0.02, 0.3, 2.0, 6.0]
+COUNTS = [1, 1, 2, 2, 3, 4]
+APART_S = [0.02, 0.3, 2.0, 6.0]
 NEEDS_ARBITER = {"parting", "arbiter_away", "arbiter_cut", "arbiter_slow", "arbiter_process"}
 NEEDS_DATA = {"database_silent", "database_crash", "database_slow", "replicator_deaf"}
 NEEDS_SERVICES = {"services_hang"}
@@ -519,7 +521,8 @@ def draw_faults(
     missing = {name for is_there, names in there if not is_there for name in names}
     kinds = {name: kind for name, kind in KINDS.items() if name not in missing}
     counts, apart = ([1, 2, 3, 3, 4, 5], [0.02, 0.3, 2.0, 6.0, 20.0]) if arbiter else (COUNTS, APART_S)
-    names, weights = list(kinds), [kind.weight for kind in kinds.values()]
+    names = list(kinds)
+    weights = [kind.weight for kind in kinds.values()]
     found: list[Fault] = []
     at = dice.uniform(1, 5)
     while at < seconds:

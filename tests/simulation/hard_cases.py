@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-_FAULTS, _MORE = "simulation/test_faults.py", "simulation/test_hard_cases_more.py"
-_DEAD_LAN, _CLONES, _ASKING, _STALLS = (
-    "simulation/test_dead_lan.py",
-    "simulation/test_clones.py",
-    "simulation/test_asking.py",
-    "simulation/test_stalls.py",
-)
+_FAULTS = "simulation/test_faults.py"
+_MORE = "simulation/test_hard_cases_more.py"
+_DEAD_LAN = "simulation/test_dead_lan.py"
+_CLONES = "simulation/test_clones.py"
+_ASKING = "simulation/test_asking.py"
+_STALLS = "simulation/test_stalls.py"
 _CASES = "simulation/test_hard_cases.py"
-_DATA, _LAB = "simulation/test_data.py", "lab/test_cluster.py"
+_DATA = "simulation/test_data.py"
+_LAB = "lab/test_cluster.py"
 _HOSTILE = "simulation/test_hostile.py"
 _PREFERENCE = "simulation/test_restart_and_preference.py"
 _ATTACK = "its faults are breakdowns; this is an attack"

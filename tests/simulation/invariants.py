@@ -260,13 +260,15 @@ class Checks:
 
     def _watch_parting(self) -> None:
         """Power, a cable or a membership may have changed: is this a parting, or the end of one?"""
-        now, timing = self.world.now, self.world.timing
+        now = self.world.now
+        timing = self.world.timing
         if self.use is not ArbiterUse.NONE:
             self._watch_parted()
         if self.use is ArbiterUse.REQUIRED:
             stood_s = sum(one.clocks.stood_s for one in self.world.machines.values())
             if stood_s > self._stood_s:
-                self._stood_s, self._free_at = stood_s, now + timing.give_up_s
+                self._stood_s = stood_s
+                self._free_at = now + timing.give_up_s
         elif self.parted():
             self._free_at = float("inf")
         elif self._free_at == float("inf"):
@@ -274,7 +276,8 @@ class Checks:
 
     def _watch(self) -> None:
         self._watch_parting()
-        world, now = self.world, self.world.now
+        world = self.world
+        now = self.world.now
         serving = bool(world.serving())
         if serving and self._none_since is not None:
             self._outages.append((self._none_since, now))
@@ -291,7 +294,8 @@ class Checks:
             self._look_at_two(self._two_since)
             key = "two" if self._two_since >= self._free_at else "two_parted"
             self.longest[key] = max(self.longest[key], now - self._two_since)
-            self._two_since, self._two_until = None, now
+            self._two_since = None
+            self._two_until = now
         twice = all(machine.followers.on for machine in world.machines.values())
         if twice and self._twice_since is None:
             self._twice_since = now
@@ -332,7 +336,8 @@ class Checks:
 
         Its agent died while its heartbeats were lost, and its kernel has an ordinary lease still.
         """
-        core, peer = machine.core, machine.peer
+        core = machine.core
+        peer = machine.peer
         alone = core is not None and core.why == FORGEABLE
         return alone and not self._attended(peer) and peer.leased_for_s <= self.world.timing.lease_s
 
@@ -458,7 +463,8 @@ class Checks:
 
     def _data_is_whole(self, machine: Machine) -> None:
         replication = self.world.replication
-        assert replication is not None and machine.core is not None
+        assert replication is not None
+        assert machine.core is not None
         if lost := replication.forgotten(machine):
             self.violate("acknowledged_lost", f"{len(lost)} writes are neither there nor in quarantine: {lost[:5]}")
         if not machine.database.takes_writes():

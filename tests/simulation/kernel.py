@@ -8,11 +8,15 @@ from functools import cache
 #: The choices for ``CONFIG_HZ``.
 TICKS_PER_S = (100, 250, 300, 1000)
 #: The timer for addresses: it takes what ends within 20 ms, is rounded up, and pauses after each run, s.
-EARLY_S, ROUNDED_S, PAUSE_S = 0.02, 0.25, 1.0
+EARLY_S = 0.02
+ROUNDED_S = 0.25
+PAUSE_S = 1.0
 #: EtherTypes of tags: 802.1Q and 802.1ad.
-CUSTOMER_TAG, SERVICE_TAG = b"\x81\x00", b"\x88\xa8"
+CUSTOMER_TAG = b"\x81\x00"
+SERVICE_TAG = b"\x88\xa8"
 #: Where a filter finds the tag that the kernel has stripped, and whether there was one.
-_TAG, _TAG_PRESENT = 2**32 - 0x1000 + 44, 2**32 - 0x1000 + 48
+_TAG = 2**32 - 0x1000 + 44
+_TAG_PRESENT = 2**32 - 0x1000 + 48
 
 
 @cache
@@ -44,7 +48,8 @@ def received(program: Sequence[tuple[int, int, int, int]], frame: bytes, former_
     """
     beside = {_TAG: former_tag, _TAG_PRESENT: 0}
     if frame[12:14] in (CUSTOMER_TAG, SERVICE_TAG):
-        beside, frame = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}, frame[:12] + frame[16:]
+        beside = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}
+        frame = frame[:12] + frame[16:]
     value = line = 0
     while True:
         code, if_true, if_false, operand = program[line]

@@ -17,15 +17,18 @@ if TYPE_CHECKING:
 
 BROADCAST = b"\xff" * 6
 #: Frames taken from a port in one turn, as in the agent, and frames that a port keeps while nobody reads.
-FRAMES_PER_TURN, PORT_HOLDS = 64, 500
+FRAMES_PER_TURN = 64
+PORT_HOLDS = 500
 #: Neither a gateway nor a guest: who has it shows that the network is there.
-REFERENCE, REFERENCE_MAC = "10.0.0.1", b"\xbb\0\0\0\0\1"
+REFERENCE = "10.0.0.1"
+REFERENCE_MAC = b"\xbb\0\0\0\0\1"
 #: Who is heard in another VLAN.
 ELSEWHERE_MAC = b"\xcc\0\0\0\0\1"
 #: A frame takes this long, s.
 FRAME_S = 0.0005
 #: A guest does something this often, and believes in what it knows this long without an answer, s.
-GUEST_INTERVAL_S, GUEST_BELIEVES_S = 1.0, 5.0
+GUEST_INTERVAL_S = 1.0
+GUEST_BELIEVES_S = 5.0
 #: A guest keeps a neighbour this long without looking again, s.
 CACHE_S = 30.0
 
@@ -57,12 +60,14 @@ class SimulatedPort:
 
     def send(self, *arguments: Any) -> bool:
         """Send a frame; announcements come with the port's name before it."""
-        machine, frame = self.machine, arguments[-1]
+        machine = self.machine
+        frame = arguments[-1]
         if machine.trap is not None:
             machine.trap()
         if not machine.carrier["lan0"]:
             return len(arguments) > 1
-        kind, address = frame[12:13], frame[13:].decode()
+        kind = frame[12:13]
+        address = frame[13:].decode()
         lan = machine.world.lan
         lan.asks(machine, address) if kind == b"P" else lan.announces(machine, address, frame[:6])
         return True
@@ -86,7 +91,8 @@ class Guest:
     """
 
     def __init__(self, world: World, index: int) -> None:
-        self.world, self.index = world, index
+        self.world = world
+        self.index = index
         self.mac = bytes((0xAA, 0, 0, 0, 0, index))
         self.cache: bytes | None = None
         self.known_at = float("-inf")
@@ -116,7 +122,8 @@ class Guest:
                 world.replication.write(machine, self.index)
 
     def learn(self, mac: bytes) -> None:
-        self.cache, self.known_at = mac, self.world.now
+        self.cache = mac
+        self.known_at = self.world.now
 
 
 class Lan:
@@ -178,7 +185,8 @@ class Lan:
 
     def asks(self, asker: Machine, address: str) -> None:
         """Who has the address? The other gateway's kernel answers if it holds it; that takes two frames."""
-        world, holder = self.world, asker.peer
+        world = self.world
+        holder = asker.peer
         if address == REFERENCE:
             if asker.name in self.answered and self.hears(asker):
                 world.at(FRAME_S, asker.sees, AddressClaim(REFERENCE_MAC, address))

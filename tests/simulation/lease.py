@@ -18,7 +18,8 @@ class SimulatedLease:
     """The kernel's leased address, as the agent's hand on it sees it."""
 
     def __init__(self, machine: Machine, address: str) -> None:
-        self.machine, self.address = machine, address
+        self.machine = machine
+        self.address = address
         self.keys = frozenset({(DEVICE, address)})
         self.addresses = self.networks = [on_port(address, machine.own_address)]
         self.routes = ()
@@ -56,5 +57,6 @@ class SimulatedLease:
         self.refused = dict.fromkeys(self.keys, KernelRefusal("Permission denied", times)) if refused else {}
         if machine.refuses:
             raise NetworkError("Permission denied")
-        machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route
+        machine.prefixlen = self.addresses[0].interface.network.prefixlen
+        machine.leased_route = self.brings_route
         machine.leases(self.address, lease_s or machine.plan_lease_s)

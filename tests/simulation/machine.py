@@ -47,7 +47,9 @@ CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
 #: How late the kernel usually ends a lease, s (measured). Every fourth one ends as late as it can.
 USUALLY_LATE_S = (0.01, 0.1, 0.52)
-SLOW_TICK_S, SLOW_EARLY_S, LONGEST_SLEEP_S = 1.0, 0.2, 0.5
+SLOW_TICK_S = 1.0
+SLOW_EARLY_S = 0.2
+LONGEST_SLEEP_S = 0.5
 #: What has not been read in one turn is read in the next, after this time, s.
 AGAIN_S = 0.00005
 #: A timer comes a little late, never early.
@@ -108,7 +110,9 @@ class Machine:
     peer: Machine
 
     def __init__(self, name: str, world: World) -> None:
-        self.name, self.world, self.mac = name, world, MACS[name]
+        self.name = name
+        self.world = world
+        self.mac = MACS[name]
         self.powered = True
         self.frozen = False  #: its agent stands still
         self.paused = False  #: the hypervisor holds the whole machine, kernel and all
@@ -117,9 +121,14 @@ class Machine:
         self.member = True
         self.carrier = {"lan0": True, "sync0": True, "backup0": True}
         self.clocks = Clocks(world)
-        self.held, self.leased_at, self.leased_for_s, self.lease_until = "", 0.0, 0.0, float("-inf")
+        self.held = ""
+        self.leased_at = 0.0
+        self.leased_for_s = 0.0
+        self.lease_until = float("-inf")
         self.own_address = OWN_ADDRESSES[name]  #: of its port to the guests; "" while that is lost
-        self.prefixlen, self.leased_route = 32, False  #: of the shared address, and whether a route came with it
+        #: of the shared address, and whether a route came with it
+        self.prefixlen = 32
+        self.leased_route = False
         self.began_at = float("-inf")  #: when its last term began
         self.changed_at = float("-inf")  #: when it took another address than it had before
         self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
@@ -158,7 +167,8 @@ class Machine:
         self.end_agent()
         self.back_at = self.world.now
         with self.clocks:
-            world, now = self.world, self.clocks.boot_s()
+            world = self.world
+            now = self.clocks.boot_s()
             plan = world.plan(self.name)
             terms = stock_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
             left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
@@ -183,7 +193,8 @@ class Machine:
 
     def install(self, core: Core, codec: Codec) -> None:
         """Put a core to work with sockets and hands of its own, as the agent does when settings change."""
-        world, plan = self.world, core.plan
+        world = self.world
+        plan = core.plan
         names = {path.name for path in plan.paths}
         self.paths = {path.name: world.path(self, path) for path in plan.paths}
         udp = {name: path for name, path in self.paths.items() if path.tag < 16}
@@ -237,17 +248,20 @@ class Machine:
 
     def _hands(self) -> dict[str, Any]:
         """Return the agent's hands on other processes, which it keeps when settings change."""
-        world, old = self.world, self.runtime
+        world = self.world
+        old = self.runtime
         if old is not None:
             return {"database": old.database, "services": old.services, "arbiter": old.arbiter}
         services: Any = ServicesClient(self.followers if world.services else None, lambda *_words: None)  # type: ignore[arg-type]
-        services.follow, services.awaited = world.services, (BEFORE_ACTIVE, BEFORE_PASSIVE)
+        services.follow = world.services
+        services.awaited = (BEFORE_ACTIVE, BEFORE_PASSIVE)
         database = DatabaseClient(self.database, world.synchronous)  # type: ignore[arg-type]
         return {"database": database, "services": services, "arbiter": world.arbiter_hand(self)}
 
     def end_agent(self) -> None:
         """The agent's processes are gone, at once; what they had not yet written is lost."""
-        self.runtime, self.trap = None, None
+        self.runtime = None
+        self.trap = None
         self.standing_still = False
         self._ready.clear()
         self.writer.lose()
@@ -264,7 +278,8 @@ class Machine:
         clocks.__enter__()
         try:
             now = clocks.reading_s
-            ready, self._ready = self._ready, {}
+            ready = self._ready
+            self._ready = {}
             take_turn(runtime, self._due, now, ready)
             for reader in ready:
                 self._look_again(reader)
@@ -306,11 +321,13 @@ class Machine:
 
     def stand_still(self, seconds: float) -> None:
         """In the midst of a turn: time passes for everybody else."""
-        runtime, self.standing_still = self.runtime, True
+        runtime = self.runtime
+        self.standing_still = True
         self.world.run(seconds)
         if self.runtime is not runtime:
             raise Crash
-        self.standing_still, self.back_at = False, self.world.now
+        self.standing_still = False
+        self.back_at = self.world.now
         self.clocks.read()
         self.world.at(0.0, self.turn)
 
@@ -419,15 +436,19 @@ class Machine:
 
     def leases(self, address: str, lease_s: float) -> None:
         """Hold an address for a lease; the kernel also takes it where it had lapsed."""
-        world, fresh = self.world, not self.holds(address)
+        world = self.world
+        fresh = not self.holds(address)
         core = self.core
         if core is not None and core.role is Role.ACTIVE and self.begins_term:
-            self.begins_term, self.began_at = False, world.now
+            self.begins_term = False
+            self.began_at = world.now
             self.terms.append(core.term)
             world.terms.append(core.term)
         if address != self.held:
             self.changed_at = world.now
-        self.held, self.leased_at, self.leased_for_s = address, world.now, lease_s
+        self.held = address
+        self.leased_at = world.now
+        self.leased_for_s = lease_s
         self.expires_late(world.dice.choice((*USUALLY_LATE_S, latest_s(lease_s))))
         if fresh:
             world.watch()
@@ -479,7 +500,8 @@ class Machine:
         self._expiry_at = float("inf")
         world.watch()
         if self.lease_until > float("-inf"):
-            self.lease_until, self.lost_at = float("-inf"), world.now
+            self.lease_until = float("-inf")
+            self.lost_at = world.now
             self._wake(self._kernel_told)
 
     # Within -----------------------------------------------------------------------------------------------
@@ -493,7 +515,8 @@ class Machine:
         return SimpleNamespace(settings=SimpleNamespace(cluster_id=CLUSTER), node_id=self.name * 32)
 
     def new_codec(self) -> Codec:
-        world, name = self.world, self.name
+        world = self.world
+        name = self.name
         draw = world.draw
         return Codec(
             b"simulate",
@@ -578,7 +601,8 @@ class _Reader:
     __slots__ = ("read", "what")
 
     def __init__(self, read: Callable[[Any], None], what: Any) -> None:
-        self.read, self.what = read, what
+        self.read = read
+        self.what = what
 
     def __call__(self) -> None:
         self.read(self.what)

@@ -57,7 +57,8 @@ def begin_maintenance(world: World, fault: Fault) -> None:
     if core is None or machine.frozen or machine.maintenance or (core.peer is not None and core.peer.maintenance):
         return
     if core.role is Role.ACTIVE:
-        before, machine.ends_maintenance_at = len(machine.handovers), world.now + fault.lasts
+        before = len(machine.handovers)
+        machine.ends_maintenance_at = world.now + fault.lasts
         machine.tell(events.FailoverRequested(HandoverReason.MAINTENANCE))
         world.at(1.0, _maintained_after, world, fault, before)
     else:
@@ -114,7 +115,8 @@ def stop_agent(world: World, fault: Fault) -> None:
     machine = world.machines[fault.who]
     if machine.runtime is None or machine.frozen or machine.paused:
         return
-    runtime, machine.stopping = machine.runtime, True
+    runtime = machine.runtime
+    machine.stopping = True
     if runtime.core.role is Role.ACTIVE:
         machine.tell(events.FailoverRequested(HandoverReason.STOP))
     _send_shutdown_notice(world, fault.who, runtime, world.now + STOP_WAITS_S)

@@ -27,12 +27,14 @@ class Pings:
         self.reachability.tick(runtime)
 
     def ask(self, question: EchoRequest, insist: bool) -> bool:
-        world, peer = self._machine.world, self._machine.peer
+        world = self._machine.world
+        peer = self._machine.peer
         lost = world.loss and all(world.dice.random() > (1 - world.loss) ** 2 for _ in range(2 if insist else 1))
         if world.lan.between() and peer.answers() and peer.holds(socket.inet_ntoa(question.target)) and not lost:
             self._answers.add(question.target)
         return True
 
     def answers(self) -> set[bytes]:
-        found, self._answers = self._answers, set()
+        found = self._answers
+        self._answers = set()
         return found

@@ -14,7 +14,8 @@ from flask_hsmx_cluster.linux.ports import HeldAddress, Port
 DEVICE = 1
 GUESTS = ip_network("10.0.0.0/24")
 OWN_ADDRESSES = {"a": "10.0.0.2", "b": "10.0.0.3"}
-_RTA_DST, _RTA_OIF = 1, 4
+_RTA_DST = 1
+_RTA_OIF = 4
 
 
 @cache

@@ -25,7 +25,8 @@ STALE_WAIT_S = 10.0
 #: Crystals are this exact.
 DRIFT = 200e-6
 #: One seed in so many runs twice; the second time all steps of wall clocks are multiplied by this.
-COMPARED_EVERY, OTHER_WALL = 20, -7.5
+COMPARED_EVERY = 20
+OTHER_WALL = -7.5
 
 
 @dataclass(frozen=True)
@@ -57,7 +58,9 @@ class Case:
         heartbeat_ms = heartbeat_ms or (100, 200, 300, 500, 1000)[seed % 5]
         if arbiter == "either":
             arbiter = ("asked", "required")[seed % 2]
-        data, services, preferred = dice.random() < 0.6, dice.random() < 0.4, dice.choice(["", "", "a", "b"])
+        data = dice.random() < 0.6
+        services = dice.random() < 0.4
+        preferred = dice.choice(["", "", "a", "b"])
         lease_s = dice.choice([2.0, 2.0, 4.0, 8.0])  # a change of settings halves it where it can
         return cls(seed, minutes, heartbeat_ms, data, services, lease_s, arbiter=arbiter, preferred=preferred)
 
@@ -73,7 +76,8 @@ class Case:
         """Return the same case with its faults."""
         if self.faults is not None:
             return self
-        seconds, arbiter = self.minutes * 60, self.use is not ArbiterUse.NONE
+        seconds = self.minutes * 60
+        arbiter = self.use is not ArbiterUse.NONE
         faults = draw_faults(self.seed, seconds, self.timing(), self.data, self.services, arbiter)
         return replace(self, faults=tuple(faults))
 
@@ -165,11 +169,15 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     for machine in world.machines.values():
         machine.clocks.rate = 1 + world.dice.uniform(-DRIFT, DRIFT)
         machine.clocks.boot(world.dice.uniform(5, 1e6))
-    interval_s, lease_s = world.timing.interval_s / 2, world.timing.lease_s / 2
+    interval_s = world.timing.interval_s / 2
+    lease_s = world.timing.lease_s / 2
     world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S[0], 4 * interval_s, lease_s))
-    world.wall_factor, world.references, world.preferred = wall_factor, True, case.preferred
+    world.wall_factor = wall_factor
+    world.references = True
+    world.preferred = case.preferred
     world.lan.trunk()
-    checks, injected = Checks(world, world.now), Counter[str]()
+    checks = Checks(world, world.now)
+    injected = Counter[str]()
     try:
         world.form()
         checks.began = world.now
@@ -227,7 +235,8 @@ def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[
     checks.nothing_moved(moves)
     world.forget_figures()
     world.watch()
-    stalled, serving = checks.stalled(), "".join(world.serving())
+    stalled = checks.stalled()
+    serving = "".join(world.serving())
     stated = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
     returns = checks.returns()
     for fault in episode:
@@ -246,7 +255,8 @@ def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[
         checks.at_passive(episode[0], serving, checks.moves() - moves)
         if stated:
             checks.single(episode[0], serving, stalled)
-    whole_at, moves = world.now, checks.moves()
+    whole_at = world.now
+    moves = checks.moves()
     if not checks.violations:
         _until(world, checks, world.now + min(GUEST_WAITS_S, 2.9))
         checks.guests_are_served(whole_at - GUEST_WAITS_S)

@@ -39,7 +39,9 @@ class Followers:
             machine.trap()
         self._heard_at = max(self._heard_at, machine.clocks.true_s(at))
         if turn != self._turn:
-            before, self._stage, self._turn = self._stage, stage, turn
+            before = self._stage
+            self._stage = stage
+            self._turn = turn
             if stage == BEFORE_ACTIVE:
                 self.log.append("PrepareServices")
             elif stage == BEFORE_PASSIVE:
@@ -52,12 +54,15 @@ class Followers:
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        found, self.inbox = self.inbox, []
+        found = self.inbox
+        self.inbox = []
         return found
 
     def end(self) -> None:
         """The process ends with its agent."""
-        self._turn, self._stage, self.inbox = 0, "", []
+        self._turn = 0
+        self._stage = ""
+        self.inbox = []
         self._switch(False)
 
     def _answer(self, message: dict[str, Any]) -> None:

@@ -45,7 +45,8 @@ def _fewest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # typ
         for start in range(0, len(faults), size):
             rest = faults[:start] + faults[start + size :]
             if fails_still(rest):
-                faults, parts = rest, max(2, parts - 1)
+                faults = rest
+                parts = max(2, parts - 1)
                 break
         else:
             if size == 1:

@@ -139,7 +139,8 @@ def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bo
     elif kind is bounds.Fault.AGENT_THAWED:
         kind = _of_an_agent(fault, site)
     stated = bounds.bound(kind, site)
-    none_s, two_s = stated.none_s, stated.two_s
+    none_s = stated.none_s
+    two_s = stated.two_s
     match kind:
         case bounds.Fault.POWER_OFF:
             noticed_s = bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s if stalled else none_s

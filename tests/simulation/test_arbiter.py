@@ -15,7 +15,8 @@ from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, MessageT
 from .arbiter import ArbiterWorld
 from .world import ALL_PATHS, TIMING, World, active
 
-ASKED, REQUIRED = ArbiterUse.ASKED, ArbiterUse.REQUIRED
+ASKED = ArbiterUse.ASKED
+REQUIRED = ArbiterUse.REQUIRED
 USES = [ASKED, REQUIRED]
 
 
@@ -89,7 +90,8 @@ def test_slow_heartbeats_make_no_claim_on_an_earlier_word_a_standstill(interval_
         world.run(seed * interval_s / 4)
         world.power_off("a")
         world.run(timing.give_up_s + 2)
-        assert active(world) == ["b"] and len(world.machines["b"].terms) == 1
+        assert active(world) == ["b"]
+        assert len(world.machines["b"].terms) == 1
         assert not any(note.kind == "late" for note in world.machines["b"].notes)
 
 
@@ -299,7 +301,8 @@ def test_a_renewal_that_comes_after_its_proof_is_taken_back_at_once_where_it_is_
 
     machine.leases = late  # type: ignore[method-assign]
     world.run(12)
-    assert machine.frozen and world.serving() == ["b"]
+    assert machine.frozen
+    assert world.serving() == ["b"]
     assert world.both == 0
 
 
@@ -319,7 +322,8 @@ def test_commits_do_not_go_on_alone_before_it_has_granted() -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_under_random_faults_never_two_where_it_is_required(seed: int) -> None:
-    world, dice = formed(REQUIRED, seed), random.Random(seed)
+    world = formed(REQUIRED, seed)
+    dice = random.Random(seed)
     for _ in range(25):
         _fault(world, dice)
         world.run(dice.choice([0.05, 0.3, 1.0, 4.0]))
@@ -404,7 +408,8 @@ def test_without_one_every_effect_is_what_it_is_without_this_code(seed: int, mon
                 found.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
                 super().performed(machine, effects)
 
-        world, dice = Traced(ArbiterUse.NONE, seed), random.Random(seed)
+        world = Traced(ArbiterUse.NONE, seed)
+        dice = random.Random(seed)
         world.form()
         for _ in range(20):
             _fault(world, dice)

@@ -50,7 +50,8 @@ def test_a_hold_asks_seldom_but_around_the_end_of_a_lease(seed: int) -> None:
 def test_a_gateway_that_is_patient_after_a_stall_asks_seldom(world: World) -> None:
     core = world.machines["b"].core
     assert core is not None
-    core.stalls.longest_s, core.stalls.at = 1.5, world.now
+    core.stalls.longest_s = 1.5
+    core.stalls.at = world.now
     world.machines["b"].asked.clear()
     began = world.now
     world.power_off("a", switched=True)

@@ -12,8 +12,9 @@ from flask_hsmx_cluster.decision.model import ArbiterUse, Cause, CauseKind, Hand
 
 from .arbiter import ArbiterWorld
 from .test_hard_cases_more import deafen
-from .test_restart_and_preference import DELAY_S, Restarting
+from .test_restart_and_preference import Restarting
 from .world import ALL_PATHS, World, active
+from .world import PREFERRED_DELAY_S as DELAY_S
 
 TIMINGS = {
     "100ms": Timing(),
@@ -36,7 +37,8 @@ def blink(world: World) -> None:
 def cut_power_after_a_stall(world: World) -> None:
     core = world.machines["b"].core
     assert core is not None
-    core.stalls.longest_s, core.stalls.at = world.timing.lease_s, world.now
+    core.stalls.longest_s = world.timing.lease_s
+    core.stalls.at = world.now
     cut_power(world)
 
 
@@ -54,7 +56,8 @@ def pause(world: World) -> None:
 def thaw_too_late(world: World) -> None:
     """Let the agent go on just when its lease has lapsed, and the other one asks already."""
     core = world.machines["a"].core
-    assert core is not None and core.renewed_at is not None
+    assert core is not None
+    assert core.renewed_at is not None
     world.freeze("a")
     world.run(core.renewed_at + world.timing.lease_s - world.now + world.dice.random() * 0.6)
     world.thaw("a")
@@ -78,11 +81,13 @@ def cut_one_direction(world: World) -> None:
 
 
 def isolate_and_heal(world: World) -> None:
-    world.cut, world.isolated = {"sync", "backup"}, True
+    world.cut = {"sync", "backup"}
+    world.isolated = True
     world.run(3 * world.timing.lease_s)
     assert active(world) == ["a", "b"]
     world.forget_figures()
-    world.cut, world.isolated = set(), False
+    world.cut = set()
+    world.isolated = False
 
 
 def silence_and_heal(world: World) -> None:
@@ -194,7 +199,8 @@ def silence(world: World) -> None:
 
 
 def isolate(world: World) -> None:
-    world.cut, world.isolated = ALL_PATHS, True
+    world.cut = ALL_PATHS
+    world.isolated = True
 
 
 ASKS = (

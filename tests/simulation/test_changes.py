@@ -48,7 +48,8 @@ def test_a_lease_that_was_short_has_lapsed_though_it_is_to_be_long() -> None:
     world.timing = Timing(lease_s=10.0)
     core.replan(world.plan("a"), core.renewed_at + 2.5)
     effects = core.wake(core.renewed_at + 2.5)
-    assert core.role is Role.PASSIVE and events.Renew() not in effects
+    assert core.role is Role.PASSIVE
+    assert events.Renew() not in effects
 
 
 @pytest.mark.parametrize("author", ["a", "b"])
@@ -93,13 +94,16 @@ def test_what_was_silent_before_the_addresses_changed_proves_nothing_after_it(wo
 
 def test_a_former_peer_leaves_nothing_behind(world: World) -> None:
     core = core_of(world, "a")
-    plan, former = core.plan, core.peer
+    plan = core.plan
+    former = core.peer
     world.power_off("b")
     world.run(0.05)
     core.replan(replace(plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
     world.run(1)
     core.replan(replace(plan, peer="c" * 32, peer_name="gw-c", peer_macs=(b"",)), world.now)
-    assert former is not None and core.peer is None and core.peer_at is None
+    assert former is not None
+    assert core.peer is None
+    assert core.peer_at is None
     assert core.peer_mac("lan0") == b"", "the former peer's MAC is not the new one's"
     assert all(path.heard_at is None and not path.beats for path in core.paths.values())
     port = core.ports["lan0"]
@@ -119,7 +123,8 @@ def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
     world.power_off("b")
     core.replan(replace(core.plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
     world.run(1)
-    assert active(world) == ["a"] and core.term.counter > former
+    assert active(world) == ["a"]
+    assert core.term.counter > former
 
 
 def test_ill_health_of_a_port_does_not_pass_to_another_that_takes_its_place(world: World) -> None:
@@ -176,7 +181,9 @@ def test_one_address_that_both_refuse_moves_the_role_once_and_an_operator_as_oft
         world.fail_over(world.other(name).name)
         world.run(100)
         assert active(world) == [name], world.log[-5:]
-    assert len(world.terms) == 4 and world.none_longest < 0.05 and world.both == 0
+    assert len(world.terms) == 4
+    assert world.none_longest < 0.05
+    assert world.both == 0
 
 
 def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> None:
@@ -199,7 +206,8 @@ def test_one_refusal_in_passing_moves_nothing(world: World) -> None:
             world.run(0.01)
         world.machines["a"].refuses_one = False
         world.run(2)
-    assert active(world) == ["a"] and len(world.terms) == 1
+    assert active(world) == ["a"]
+    assert len(world.terms) == 1
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
@@ -242,17 +250,21 @@ def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: i
     world.fail_over("b", HandoverReason.STOP)
     world.run(5)
     assert active(world) == ["a"] and len(world.terms) == terms + 1, world.log[-5:]
-    assert world.none_longest < 0.1 and world.both == 0
+    assert world.none_longest < 0.1
+    assert world.both == 0
 
 
 def test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts(world: World) -> None:
     """Rule 15: after an isolation in which A alone served, B is passive with the higher term."""
-    world.cut, world.isolated = {"sync", "backup"}, True
+    world.cut = {"sync", "backup"}
+    world.isolated = True
     world.run(3)
     core_of(world, "b").served_since = world.now + 60
-    world.cut, world.isolated = set(), False
+    world.cut = set()
+    world.isolated = False
     world.run(1)
-    assert active(world) == ["a"] and core_of(world, "b").term > core_of(world, "a").term
+    assert active(world) == ["a"]
+    assert core_of(world, "b").term > core_of(world, "a").term
     world.forget_figures()
     world.kill("a")
     world.run(1)
@@ -279,7 +291,8 @@ def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: flo
     world.run(silent_s)
     world.thaw("b")
     world.run(2)
-    assert active(world) == [then_active] and world.both == 0
+    assert active(world) == [then_active]
+    assert world.both == 0
     assert [ended.ok for ended in world.machines["a"].handovers] == [then_active == "b"]
 
 
@@ -297,7 +310,8 @@ def test_a_hand_over_that_is_cut_short_is_told(world: World, how: str) -> None:
         core.served_since = world.now + 60
         world._tell(machine, events.Heard("sync", beat))
     assert core.active.handover is None
-    assert machine.handovers and not machine.handovers[-1].ok
+    assert machine.handovers
+    assert not machine.handovers[-1].ok
 
 
 def test_the_role_is_granted_only_after_the_addresses_are_released(world: World) -> None:
@@ -327,7 +341,8 @@ def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(wor
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.05)
     world.observers.clear()
-    assert world.machines["b"].frozen and not world.holders()
+    assert world.machines["b"].frozen
+    assert not world.holders()
     before = len(world.terms)
     world.run(0.4)
     assert active(world) == ["a"], world.log

@@ -62,7 +62,8 @@ def test_a_clone_keeps_its_twin_from_the_tie_break() -> None:
 
 def test_an_active_gateway_goes_on_although_it_has_a_clone(world: World) -> None:
     hear_clone(world, "a", 10)
-    assert active(world) == ["a"] and world.none_longest == 0
+    assert active(world) == ["a"]
+    assert world.none_longest == 0
     assert [note.kind for note in world.machines["a"].notes].count("clone_alive") == 1
 
 

@@ -40,7 +40,8 @@ def writable(world: World) -> list[str]:
 
 
 def test_commits_wait_for_the_other_gateway_while_it_follows(world: World) -> None:
-    assert world.machines["a"].database.synchronous and not world.machines["b"].database.synchronous
+    assert world.machines["a"].database.synchronous
+    assert not world.machines["b"].database.synchronous
     assert writable(world) == ["a"]
 
 
@@ -48,9 +49,11 @@ def test_data_is_writable_before_the_address_comes(world: World) -> None:
     world.power_off("a")
     while not active(world):
         world.run(0.001)
-    assert world.holders() == [] and world.machines["b"].database.log[-1] == "PromoteData"
+    assert world.holders() == []
+    assert world.machines["b"].database.log[-1] == "PromoteData"
     world.run(0.05)
-    assert world.holders() == ["b"] and writable(world)[-1] == "b"
+    assert world.holders() == ["b"]
+    assert writable(world)[-1] == "b"
     assert world.none_longest < 0.1
 
 
@@ -68,9 +71,12 @@ def test_guests_come_first(world: World, how: str) -> None:
 def test_a_hand_over_refuses_writes_first(world: World) -> None:
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.2)
-    assert active(world) == ["b"] and world.holders() == ["b"] and writable(world) == ["b"]
+    assert active(world) == ["b"]
+    assert world.holders() == ["b"]
+    assert writable(world) == ["b"]
     assert world.machines["a"].database.log[-2:] == ["YieldData", "DemoteData"]
-    assert world.both == 0 and world.none_longest < 0.05
+    assert world.both == 0
+    assert world.none_longest < 0.05
 
 
 def test_what_is_being_given_up_is_not_renewed(world: World) -> None:
@@ -80,7 +86,8 @@ def test_what_is_being_given_up_is_not_renewed(world: World) -> None:
         world.run(0.05 * part)
         world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(0.15)
-        assert writable(world) == [] and world.holders() == ["a"]
+        assert writable(world) == []
+        assert world.holders() == ["a"]
         world.run(0.2)
         assert writable(world) == ["b"]
         follow(world, 1.2)
@@ -93,7 +100,8 @@ def test_an_unconfirmed_write_keeps_an_operators_hand_over_from_happening(world:
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["a"] and writable(world) == ["a"], "the data is its own again"
-    assert not world.machines["a"].handovers[-1].ok and world.none_longest == 0
+    assert not world.machines["a"].handovers[-1].ok
+    assert world.none_longest == 0
 
 
 def test_a_forced_hand_over_happens_without_the_last_writes(world: World) -> None:
@@ -115,12 +123,14 @@ def test_writes_do_not_wait_for_a_dead_gateway(world: World) -> None:
     world.power_off("b")
     world.run(0.5)
     assert not world.machines["a"].database.synchronous
-    assert "degraded" in kinds(world, "a") and active(world) == ["a"]
+    assert "degraded" in kinds(world, "a")
+    assert active(world) == ["a"]
     world.power_on("b")
     world.run(5)
     assert not world.machines["a"].database.synchronous, "not before its database follows"
     follow(world, 1)
-    assert world.machines["a"].database.synchronous and "synchronous" in kinds(world, "a")
+    assert world.machines["a"].database.synchronous
+    assert "synchronous" in kinds(world, "a")
 
 
 def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) -> None:
@@ -132,8 +142,10 @@ def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) ->
 
 
 def test_commits_that_are_seen_not_to_wait_are_not_called_synchronous(world: World) -> None:
-    active_gateway, passive_gateway = world.machines["a"], world.machines["b"]
-    assert active_gateway.core is not None and passive_gateway.core is not None
+    active_gateway = world.machines["a"]
+    passive_gateway = world.machines["b"]
+    assert active_gateway.core is not None
+    assert passive_gateway.core is not None
     active_gateway.database.ignores_mode = True
     active_gateway.database.tells({"event": "commit", "waited": False})
     follow(world, 2)
@@ -184,7 +196,9 @@ def test_the_other_gateway_knows_that_writes_are_not_confirmed_before_they_are_n
     world.machines["a"].database.deaf = True
     follow(world, 1, follows=False)
     there = world.machines["b"].core
-    assert world.machines["a"].database.synchronous and there is not None and there.behind
+    assert world.machines["a"].database.synchronous
+    assert there is not None
+    assert there.behind
     world.machines["a"].database.deaf = False
     follow(world, 1)
     assert not there.behind, "what was not carried out was taken back"
@@ -196,15 +210,18 @@ def test_commits_go_on_alone_only_after_the_other_gateway_was_told(world: World,
 
     Where it cannot be told, they wait no longer than stated.
     """
-    database, there = world.machines["a"].database, world.machines["b"].core
+    database = world.machines["a"].database
+    there = world.machines["b"].core
     core = world.machines["a"].core
-    assert there is not None and core is not None
+    assert there is not None
+    assert core is not None
     told = {f"{path}:a" for path in ("sync", "backup", "service", "lan0 (Ethernet)")}
     at = cut_at = float("inf")
     while database.synchronous:
         since = core.data._lost_since
         if lost and since is not None and core.now - since > 0.38 and cut_at > world.now:
-            world.cut, cut_at = told, world.now
+            world.cut = told
+            cut_at = world.now
         if world.now > cut_at + lost:
             world.cut = set()
         if core.data.degraded_since is not None:
@@ -216,7 +233,8 @@ def test_commits_go_on_alone_only_after_the_other_gateway_was_told(world: World,
     assert world.now - at < (0.05 if not lost else 0.25)
     world.cut = set()
     follow(world, 1)
-    assert database.synchronous and not there.behind
+    assert database.synchronous
+    assert not there.behind
 
 
 def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) -> None:
@@ -230,7 +248,8 @@ def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) 
         world.run(0.001)
     core.ran_late(0.3, world.now)
     core.wake(world.now + 0.25)
-    assert machine.database.synchronous and core.data.synchronous
+    assert machine.database.synchronous
+    assert core.data.synchronous
 
 
 def test_asynchronous_by_configuration_waits_for_nobody() -> None:
@@ -239,7 +258,8 @@ def test_asynchronous_by_configuration_waits_for_nobody() -> None:
     database = world.machines["a"].database
     database.synchronous = True  # an earlier agent, configured otherwise, has left it so
     follow(world, 3)
-    assert not database.synchronous and database.log.count("SetSynchronous") == 1
+    assert not database.synchronous
+    assert database.log.count("SetSynchronous") == 1
     assert not {"degraded", "synchronous"} & set(kinds(world, "a"))
     world.power_off("a")
     world.run(0.5)
@@ -250,20 +270,24 @@ def test_asynchronous_by_configuration_waits_for_nobody() -> None:
 def test_nobody_waits_for_a_gateway_that_has_left_the_cluster(world: World) -> None:
     """Commits would have waited for it for ever: who is no member is never missed."""
     core = world.machines["a"].core
-    assert core is not None and world.machines["a"].database.synchronous
+    assert core is not None
+    assert world.machines["a"].database.synchronous
     world.power_off("b")
     core.replan(replace(core.plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
     world.run(0.5)
-    assert not world.machines["a"].database.synchronous and active(world) == ["a"]
+    assert not world.machines["a"].database.synchronous
+    assert active(world) == ["a"]
 
 
 def test_a_short_silence_degrades_nothing(world: World) -> None:
     world.cut = {f"{path}:b" for path in ("sync", "backup")}
     world.lan_up["b"] = False
     world.run(0.25)
-    world.cut, world.lan_up["b"] = set(), True
+    world.cut = set()
+    world.lan_up["b"] = True
     follow(world, 2)
-    assert world.machines["a"].database.synchronous and "degraded" not in kinds(world, "a")
+    assert world.machines["a"].database.synchronous
+    assert "degraded" not in kinds(world, "a")
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 0.3, 0.5, 1.0])
@@ -286,13 +310,15 @@ def test_whoever_takes_over_from_a_degraded_gateway_says_so(world: World) -> Non
     follow(world, 1, follows=False)
     world.power_off("a")
     world.run(0.5)
-    assert active(world) == ["b"] and "data_stale" in kinds(world, "b")
+    assert active(world) == ["b"]
+    assert "data_stale" in kinds(world, "b")
 
 
 def test_a_clean_take_over_does_not_claim_to_be_stale(world: World) -> None:
     world.power_off("a")
     world.run(0.5)
-    assert active(world) == ["b"] and "data_stale" not in kinds(world, "b")
+    assert active(world) == ["b"]
+    assert "data_stale" not in kinds(world, "b")
 
 
 @pytest.mark.parametrize("seed", range(6))

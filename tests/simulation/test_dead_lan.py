@@ -74,7 +74,8 @@ def test_a_passive_whose_port_passes_nothing_is_not_handed_the_role(world: World
     world.run(1)
     ended = world.machines["a"].handovers[-1]
     assert active(world) == ["a"] and world.none_longest == 0, world.log
-    assert not ended.ok and "guests could not reach it" in ended.text
+    assert not ended.ok
+    assert "guests could not reach it" in ended.text
     world.lan_up["b"] = True
     world.run(5)
     assert active(world) == ["b"] and world.none_longest < 0.05, world.log
@@ -89,7 +90,8 @@ def test_bounced_blind_passive_does_not_dethrone_the_server(world: World) -> Non
     world.set_carrier("b", "lan0", True)
     world.run(1.5)
     assert active(world) == ["a"], world.log
-    assert world.machines["b"].core is not None and world.machines["b"].core.phase.name == "WAITING"
+    assert world.machines["b"].core is not None
+    assert world.machines["b"].core.phase.name == "WAITING"
 
 
 def test_dead_lan_with_carrier_up_moves_the_role(world: World) -> None:

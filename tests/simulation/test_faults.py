@@ -47,7 +47,8 @@ def test_operators_failover_is_quick_and_never_double(world: World) -> None:
     world.run(0.3)
     assert active(world) == ["b"] and world.holders() == ["b"], world.log
     assert machine.handovers[-1].ok
-    assert world.both == 0 and world.none_longest < 0.01
+    assert world.both == 0
+    assert world.none_longest < 0.01
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -84,7 +85,8 @@ def test_killed_agent_is_followed_within_a_lease_and_never_double(world: World) 
     world.kill("a")
     world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert world.holders() == ["b"], world.log
-    assert world.both == 0 and world.none_longest < 0.1
+    assert world.both == 0
+    assert world.none_longest < 0.1
 
 
 @pytest.mark.parametrize("moment", range(60))
@@ -97,7 +99,8 @@ def test_killed_at_any_moment_between_two_renewals(moment: int) -> None:
     world.kill("a")
     world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert world.holders() == ["b"], world.log
-    assert world.both == 0 and world.none_longest < 0.12
+    assert world.both == 0
+    assert world.none_longest < 0.12
 
 
 def test_killed_and_restarted_within_the_lease_goes_on_as_the_active(world: World) -> None:
@@ -108,7 +111,8 @@ def test_killed_and_restarted_within_the_lease_goes_on_as_the_active(world: Worl
     world.run(5)
     assert active(world) == ["a"] and world.holders() == ["a"], world.log
     assert world.machines["a"].terms[-1] == term
-    assert world.none_longest == 0 and world.both == 0
+    assert world.none_longest == 0
+    assert world.both == 0
 
 
 def test_frozen_agent_yields_when_thawed(world: World) -> None:
@@ -157,20 +161,24 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
         return [path.loss_percent(world.timing.interval_s) for path in core.paths.values()]
 
     world.run(15)
-    assert spread("a") and spread("b")
+    assert spread("a")
+    assert spread("b")
     assert max(losses("a") + losses("b")) < 3, "half of the heartbeats is no loss"
     world.cut = {"sync"}
     world.run(1.5)
-    assert not spread("a") and not spread("b")
+    assert not spread("a")
+    assert not spread("b")
     world.cut = set()
     world.run(1.5)
-    assert spread("a") and spread("b")
+    assert spread("a")
+    assert spread("b")
     world._tell(world.machines["a"], events.Heard("sync", replace(beat_of(world, "b"), kind=MessageType.PROBE)))
     assert not spread("a")
     world.run(15)
     world.loss = 0.2
     world.run(20)
-    assert 10 < sum(losses("a")) / 4 < 30 and active(world) == ["a"]
+    assert 10 < sum(losses("a")) / 4 < 30
+    assert active(world) == ["a"]
 
 
 def test_the_two_send_their_heartbeats_together(world: World) -> None:
@@ -184,7 +192,8 @@ def test_the_two_send_their_heartbeats_together(world: World) -> None:
     world.observers.append(note)
     world.run(10)
     together = [name for (at, name), (after, _) in zip(sent[::2], sent[1::2], strict=False) if after - at < 0.01]
-    assert 190 <= len(sent) <= 215 and len(together) > 90
+    assert 190 <= len(sent) <= 215
+    assert len(together) > 90
 
 
 def test_isolation_is_the_documented_limit_and_heals_alone(world: World) -> None:
@@ -192,7 +201,8 @@ def test_isolation_is_the_documented_limit_and_heals_alone(world: World) -> None
     world.isolated = True
     world.run(3)
     assert active(world) == ["a", "b"]
-    world.cut, world.isolated = set(), False
+    world.cut = set()
+    world.isolated = False
     world.run(1)
     assert len(active(world)) == 1 and len(world.holders()) == 1, world.log
     world.run(5)
@@ -210,11 +220,13 @@ def test_a_passive_that_hears_nothing_any_more_takes_over_and_the_other_one_sees
     cut_one_way(world, "a")
     world.run(3)
     assert active(world) == ["b"]
-    assert 0 < world.both < 0.6 and world.none_longest == 0
+    assert 0 < world.both < 0.6
+    assert world.none_longest == 0
     cut_one_way(world, "a", False)
     world.run(5)
     assert active(world) == ["b"]
-    assert world.both < 0.6 and world.none_longest == 0
+    assert world.both < 0.6
+    assert world.none_longest == 0
 
 
 def test_without_any_guest_both_keep_the_address_until_they_hear_each_other(world: World) -> None:
@@ -225,7 +237,8 @@ def test_without_any_guest_both_keep_the_address_until_they_hear_each_other(worl
     cut_one_way(world, "a", False)
     before = world.both
     world.run(5)
-    assert len(active(world)) == 1 and world.both - before < 0.12
+    assert len(active(world)) == 1
+    assert world.both - before < 0.12
 
 
 def test_an_active_that_hears_nothing_any_more_stays(world: World) -> None:
@@ -234,7 +247,8 @@ def test_an_active_that_hears_nothing_any_more_stays(world: World) -> None:
     assert active(world) == ["a"]
     cut_one_way(world, "b", False)
     world.run(5)
-    assert active(world) == ["a"] and world.both == world.none_longest == 0
+    assert active(world) == ["a"]
+    assert world.both == world.none_longest == 0
 
 
 def test_gates_postpone_but_do_not_forbid(world: World) -> None:
@@ -312,7 +326,8 @@ def test_terms_only_grow_and_are_unique() -> None:
         world.power_on(first)
         world.run(5)
     counters = [term.counter for term in world.terms]
-    assert len(counters) == 4 and counters == sorted(set(counters))
+    assert len(counters) == 4
+    assert counters == sorted(set(counters))
 
 
 @pytest.mark.parametrize("apart_ms", [0, 1, 50, 90])

@@ -36,7 +36,8 @@ def shared() -> World:
 
 def test_of_two_active_the_one_that_served_stays(world: World) -> None:
     """Rule 2: isolated, both claim; guests are at A's part of the switch alone. B's higher term is no reason."""
-    world.cut, world.isolated = ALL_PATHS, True
+    world.cut = ALL_PATHS
+    world.isolated = True
     world.lan_up["b"] = False
     world.run(0.6)
     world.lan_up["b"] = True
@@ -44,7 +45,8 @@ def test_of_two_active_the_one_that_served_stays(world: World) -> None:
     world.run(3 * world.timing.lease_s + 1)
     assert active(world) == ["a", "b"], world.log
     world.machines["a"].sees(AddressClaim(b"\xaa\0\0\0\0\7", "10.0.0.7"))
-    world.cut, world.isolated = set(), False
+    world.cut = set()
+    world.isolated = False
     world.run(0.3)
     assert active(world) == ["a"] and world.holders() == ["a"], world.log[-5:]
 
@@ -100,7 +102,8 @@ def test_no_lost_probes_end_a_hold(seed: int) -> None:
     world.forget_figures()
     world.kill("a")
     world.run(0.3)
-    assert world.machines["b"].core is not None and world.machines["b"].core.phase is Phase.HOLDING
+    assert world.machines["b"].core is not None
+    assert world.machines["b"].core.phase is Phase.HOLDING
     world.loss = 0.3
     world.run(world.timing.lease_s + 2.5)
     assert active(world) == ["b"] and world.both < latest_s(world.timing.lease_s), world.log
@@ -121,11 +124,14 @@ def test_where_frames_are_lost_more_questions_end_a_hold_or_begin_none(seed: int
 
 def test_one_lost_answer_after_the_lease_is_no_silence(world: World) -> None:
     """Rule 4: A's kernel ends the lease as late as it can, and meanwhile one question is lost."""
-    a, b = world.machines["a"], world.machines["b"]
+    a = world.machines["a"]
+    b = world.machines["b"]
     a.expires_late(latest_s(a.leased_for_s))
     world.kill("a")
     world.run(a.lease_until - 0.35 - world.now)
-    assert b.core is not None and b.core.passive.hold is not None and b.core.passive.hold.expiry < world.now
+    assert b.core is not None
+    assert b.core.passive.hold is not None
+    assert b.core.passive.hold.expiry < world.now
     world.loss = 1.0
     while not any(port.unanswered for port in b.core.ports.values()):
         world.run(0.001)
@@ -158,7 +164,8 @@ def test_a_commit_that_waits_when_the_role_goes_is_no_success(shared: World) -> 
     (number,) = a.database.waiting
     a.perform([events.Release(), events.DemoteData()])
     shared.run(3)
-    assert number not in shared.replication.acknowledged and not a.database.waiting
+    assert number not in shared.replication.acknowledged
+    assert not a.database.waiting
 
 
 def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> None:
@@ -167,7 +174,8 @@ def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> No
     b.maintenance = True
     world.start("b")
     world.run(world.timing.boot_hold_s + 1)
-    assert b.core is not None and b.core.maintenance
+    assert b.core is not None
+    assert b.core.maintenance
     world.power_off("a", switched=True)
     world.run(2 * world.timing.lease_s)
     assert not active(world), world.log
@@ -187,7 +195,8 @@ def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
         world.machines[ill].tell(events.HealthReport(CARD, False))
         world.run(4.5)
     assert 2 <= len(world.terms) - moves <= 5, "60, 120, 240, 480 s apart"
-    assert world.both == 0 and world.none_longest < 0.05
+    assert world.both == 0
+    assert world.none_longest < 0.05
 
 
 def test_what_was_written_alone_is_in_quarantine_after_both_were_switched_off(shared: World) -> None:
@@ -196,17 +205,23 @@ def test_what_was_written_alone_is_in_quarantine_after_both_were_switched_off(sh
     assert replication is not None
     shared.power_off("b")
     shared.run(5)
-    a, b = shared.machines["a"], shared.machines["b"]
+    a = shared.machines["a"]
+    b = shared.machines["b"]
     alone = a.database.rows - b.database.rows
-    assert len(alone) > 5 and alone <= replication.acknowledged.keys()
+    assert len(alone) > 5
+    assert alone <= replication.acknowledged.keys()
     shared.power_off("a")
     shared.start("b")
     shared.run(shared.timing.boot_hold_s + shared.timing.stale_wait_s + 2)
-    assert active(shared) == ["b"] and "data_stale" in {note.kind for note in b.notes}
+    assert active(shared) == ["b"]
+    assert "data_stale" in {note.kind for note in b.notes}
     shared.power_on("a")
     shared.run(15)
-    assert active(shared) == ["b"] and alone <= a.database.quarantine and replication.forgotten(b) == []
-    assert b.core is not None and b.core.data.confirms()
+    assert active(shared) == ["b"]
+    assert alone <= a.database.quarantine
+    assert replication.forgotten(b) == []
+    assert b.core is not None
+    assert b.core.data.confirms()
 
 
 @pytest.mark.parametrize("effect", [events.Renew, events.Claim])
@@ -288,9 +303,11 @@ def test_the_right_to_write_ends_before_the_address(seed: int) -> None:
     a = world.machines["a"]
     world.kill("a")
     while a.holds():
-        held, writes = a.holds(), a.database.takes_writes()
+        held = a.holds()
+        writes = a.database.takes_writes()
         world.run(0.01)
-    assert held and not writes
+    assert held
+    assert not writes
 
 
 @pytest.mark.parametrize("number", range(1, 16))
@@ -308,6 +325,7 @@ def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World,
                 world.fail_over("b", HandoverReason.REQUEST)
                 world.run(2)
     assert len(active(world)) == 1 and world.serving() == active(world), world.log[-8:]
-    assert len(set(world.terms)) == len(world.terms) and world.both <= 0.05
+    assert len(set(world.terms)) == len(world.terms)
+    assert world.both <= 0.05
     for machine in world.machines.values():
         assert machine.terms == sorted(set(machine.terms))

@@ -35,7 +35,8 @@ def deafen(world: World) -> None:
 def lose_one_answer(world: World, name: str) -> None:
     """Let time pass until a gateway has asked once more, and lose that question."""
     asked = world.machines[name].asked
-    before, world.loss = len(asked), 1.0
+    before = len(asked)
+    world.loss = 1.0
     for _ in range(1000):
         if len(asked) > before:
             break
@@ -127,7 +128,8 @@ def test_a_gateway_that_reboots_again_and_again_moves_nothing(world: World) -> N
 
 def test_a_lapsed_lease_is_never_renewed_even_where_nobody_is_heard(world: World) -> None:
     """Rule 11: nothing but the clock tells this agent that it stood still."""
-    world.cut, world.isolated = ALL_PATHS, True
+    world.cut = ALL_PATHS
+    world.isolated = True
     world.freeze("a")
     world.run(world.timing.lease_s + 1)
     held: list[str] = []

@@ -18,7 +18,8 @@ from .world import ALL_PATHS, PATHS, World, active
 #: Paths that a guest can reach; the others are cables between the two.
 OF_GUESTS = frozenset({"service", "lan0 (Ethernet)"})
 #: How often somebody sends, s, and how many at a time.
-INTERVAL_S, AT_ONCE = 0.005, 5
+INTERVAL_S = 0.005
+AT_ONCE = 5
 
 #: Datagrams by the path and the gateway that sent them.
 Recording = dict[tuple[str, str], list[bytes]]
@@ -43,7 +44,8 @@ def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Sh
     """Return path, victim and datagram of a recording: on its own path, on another one, and thrown back."""
     shots = []
     for (path, sender), datagrams in recording.items():
-        victim, another = "b" if sender == "a" else "a", "service" if path != "service" else "lan0 (Ethernet)"
+        victim = "b" if sender == "a" else "a"
+        another = "service" if path != "service" else "lan0 (Ethernet)"
         for data in datagrams:
             shots += [(path, victim, data), (another, victim, data), (path, sender, data)]
     return [one for one in shots if one[0] in paths]
@@ -51,7 +53,8 @@ def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Sh
 
 def forged(world: World, recording: Recording) -> list[Shot]:
     """Return what somebody makes who has no key, from genuine datagrams and from nothing."""
-    dice, shots = world.dice, []
+    dice = world.dice
+    shots = []
     for path, victim, data in replayed(recording):
         unsigned = bytearray(data[:-32])
         unsigned[36:44] = dice.randrange(2**62, 2**63).to_bytes(8, "big")  # a counter of the future
@@ -87,7 +90,8 @@ def forged(world: World, recording: Recording) -> list[Shot]:
 
 def fire(world: World, shots: list[Shot], seconds: float, at_once: int = AT_ONCE) -> None:
     """Have somebody send these again and again for a while."""
-    until, magazine = world.now + seconds, _endless(world, shots)
+    until = world.now + seconds
+    magazine = _endless(world, shots)
 
     def volley() -> None:
         if world.now < until:
@@ -114,7 +118,8 @@ def counters(world: World) -> Counter[str]:
 
 def refused_without_a_move(world: World, shots: list[Shot]) -> Counter[str]:
     """Fire at a pair whose active gateway is A, see that nothing moves, and return what was refused."""
-    terms, before = list(world.terms), counters(world)
+    terms = list(world.terms)
+    before = counters(world)
     fire(world, shots, 10)
     world.run(12)
     assert active(world) == world.holders() == ["a"] and world.terms == terms, world.log
@@ -131,7 +136,8 @@ def test_a_recording_of_an_earlier_term_moves_nothing(world: World) -> None:
     assert active(world) == ["a"]
     world.forget_figures()
     refused = refused_without_a_move(world, shots)
-    assert refused[DropReason.REPLAY.value] > 1000 and refused[DropReason.STRANGER.value] > 1000
+    assert refused[DropReason.REPLAY.value] > 1000
+    assert refused[DropReason.STRANGER.value] > 1000
 
 
 @pytest.mark.parametrize("paths", [OF_GUESTS, ALL_PATHS], ids=["guests", "all"])
@@ -154,7 +160,8 @@ def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
     assert counters(world)[DropReason.UNPROVEN.value] > 100
     terms = list(world.terms)
     world.run(5)
-    assert world.terms == terms and world.both == 0
+    assert world.terms == terms
+    assert world.both == 0
 
 
 def test_a_recording_of_the_dead_active_delays_no_take_over(world: World) -> None:
@@ -165,7 +172,8 @@ def test_a_recording_of_the_dead_active_delays_no_take_over(world: World) -> Non
     world.run(0.4)
     assert active(world) == world.holders() == ["b"] and world.none_longest < 0.3, world.log
     world.run(5)
-    assert active(world) == ["b"] and world.both == 0
+    assert active(world) == ["b"]
+    assert world.both == 0
 
 
 @pytest.mark.parametrize("elicits", [False, True])
@@ -183,7 +191,8 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
         world.run(6)
     kept: list[bytes] = []
     wire = world.wires["service", "a"]
-    wire.tap, wire.cut = kept.append, True
+    wire.tap = kept.append
+    wire.cut = True
     for _ in range(2000 if elicits else 1):
         if elicits:
             world.machines["a"].arrives("service", old[0])
@@ -203,7 +212,8 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
 def test_forged_datagrams_move_nothing(world: World) -> None:
     shots = forged(world, record(world, 0.5))
     refused = refused_without_a_move(world, shots)
-    assert refused[DropReason.BAD_SIGNATURE.value] > 1000 and refused[DropReason.MALFORMED.value] > 1000
+    assert refused[DropReason.BAD_SIGNATURE.value] > 1000
+    assert refused[DropReason.MALFORMED.value] > 1000
 
 
 def test_a_flood_over_the_guests_network_moves_nothing(world: World) -> None:

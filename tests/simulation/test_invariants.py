@@ -224,7 +224,8 @@ def test_it_can_fail(break_it: Callable[[World, Checks], None]) -> None:
     world.form()
     checks = Checks(world, world.now)
     world.run(2)
-    assert active(world) == ["a"] and not checks.violations
+    assert active(world) == ["a"]
+    assert not checks.violations
     break_it(world, checks)
     assert name in [one.name for one in checks.violations], (checks.violations, world.log)
 
@@ -266,7 +267,8 @@ def test_a_term_is_not_used_twice_by_one_gateway() -> None:
     world.run(1)
     world.power_on("a")
     world.run(12)
-    assert len(world.terms) == 2 and len(set(world.terms)) == 1
+    assert len(world.terms) == 2
+    assert len(set(world.terms)) == 1
     assert "term_twice" in [one.name for one in checks.violations]
 
 
@@ -301,7 +303,8 @@ def test_two_that_hear_each_other_again_are_not_parted_though_another_parting_wa
     for machine in world.machines.values():
         machine.refuses = True
     world.run(invariants.one_arbitrated_s(world.timing, False) + 0.1)
-    assert not world.serving() and "one_arbitrated" not in [one.name for one in checks.violations]
+    assert not world.serving()
+    assert "one_arbitrated" not in [one.name for one in checks.violations]
 
 
 def test_the_moment_in_which_a_preferred_gateway_gets_the_role_back_is_not_looked_at() -> None:
@@ -325,8 +328,11 @@ def test_a_loss_of_power_after_a_stall_is_noticed_later(lasts: float) -> None:
     faults = (Fault(2, "pause", "a", lasts=3), Fault(60, "power_off", "b", lasts=lasts))
     site = bounds.Site(Timing(), data=True)
     usual, later = (may_cost(faults[1], site, stalled=stalled) for stalled in (False, True))
-    assert usual and later and later.none_s > bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s - 1e-9
-    assert later.none_s > usual.none_s and later.two_s == usual.two_s == 0
+    assert usual
+    assert later
+    assert later.none_s > bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s - 1e-9
+    assert later.none_s > usual.none_s
+    assert later.two_s == usual.two_s == 0
     for who in "ab":  # whichever is active then
         case = Case(1, 2.0, data=False, services=False, faults=(faults[0], replace(faults[1], who=who)))
         assert not run(case).violations
@@ -338,7 +344,8 @@ def test_two_that_were_parted_are_judged_from_when_they_hear_each_other_again(
 ) -> None:
     case = Case(1, 0.1, data=False, services=False, faults=(fault,))
     outcome = run(case)
-    assert not outcome.violations and outcome.longest["two_parted"] > 1
+    assert not outcome.violations
+    assert outcome.longest["two_parted"] > 1
     monkeypatch.setitem(bounds.BOUNDS, bounds.Fault.HEALED, lambda _site: bounds.Bound(bounds.Fault.HEALED, (), ()))
     assert [one.name for one in run(case).violations] == ["single_fault"]
 
@@ -372,7 +379,9 @@ def test_what_a_core_raises_is_a_violation_and_shrinks(monkeypatch: pytest.Monke
     monkeypatch.setattr(Active, "begin_handover", raises)
     faults = (Fault(1, "cut", lasts=1, which="sync"), Fault(30, "fail_over"), Fault(31, "kill", lasts=1))
     found = shrink(Case(1, 1.0, faults=faults))
-    assert found is not None and found[1] == "raised" and [one.kind for one in found[0].faults or ()] == ["fail_over"]
+    assert found is not None
+    assert found[1] == "raised"
+    assert [one.kind for one in found[0].faults or ()] == ["fail_over"]
     monkeypatch.setattr(World, "form", lambda _world: 1 // 0)
     rows = run_seeds(120, 1.0, 1000, tmp_path / "state.jsonl", 1)
     assert [[one["name"] for one in row["violations"]] for row in rows] == [["raised"], ["raised"]]

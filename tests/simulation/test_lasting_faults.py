@@ -43,7 +43,8 @@ LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 @pytest.mark.parametrize("seed", thorough_after(10, range(80)))
 def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
-    data, services = dice.random() < 0.5, dice.random() < 0.3
+    data = dice.random() < 0.5
+    services = dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)
     lasts = dice.choice(LASTING)
     world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # who is heard elsewhere may not be known yet

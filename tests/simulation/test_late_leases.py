@@ -53,7 +53,8 @@ def test_a_late_end_is_seen_at_once_with_few_probes(lease_s: int, restart_s: int
 def test_never_two_with_a_required_arbiter(lease_s: int, restart_s: int) -> None:
     """The active gateway is cut off from everything. Its last renewal comes just before its proof is too old."""
     world = formed(ArbiterUse.REQUIRED, timing=Timing(lease_s=lease_s))
-    machine, timing = world.machines["a"], world.timing
+    machine = world.machines["a"]
+    timing = world.timing
     if restart_s:
         agent_ends(world, restart_s)
     world.reaches["a"] = False

@@ -52,7 +52,8 @@ def test_a_listener_with_newer_data_is_waited_for() -> None:
     world = World(seed=1, data=True)
     world.form()
     follower = world.machines["b"].core
-    assert follower is not None and active(world) == ["a"]
+    assert follower is not None
+    assert active(world) == ["a"]
     world.power_off("a", switched=True)
     follower.behind = True
     world.run(0.05)

@@ -36,7 +36,8 @@ def unreached(world: World, *names: str) -> None:
 def test_maintenance_of_the_active_begins_with_a_hand_over_that_the_other_one_confirms(world: World) -> None:
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(0.3)
-    assert active(world) == ["b"] and world.machines["a"].handovers[-1].ok
+    assert active(world) == ["b"]
+    assert world.machines["a"].handovers[-1].ok
     world._tell(world.machines["a"], events.MaintenanceSet(True))
     world.run(1)
     assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.01, world.log
@@ -133,13 +134,15 @@ def test_of_two_that_were_active_the_one_that_served_stays_whatever_its_term(ser
     world = World(seed=4)
     world.form()
     world.strangers = False
-    world.isolated, world.cut = True, ALL_PATHS
+    world.isolated = True
+    world.cut = ALL_PATHS
     world.run(8)
     assert active(world) == ["a", "b"], "the stated limit: every wire between them is cut"
     for _ in range(4):
         world._tell(world.machines[served], events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
         world.run(0.5)
-    world.isolated, world.cut = False, set()
+    world.isolated = False
+    world.cut = set()
     world.forget_figures()
     world.run(0.5)
     assert active(world) == [served] and world.both < 0.2, world.log
@@ -149,9 +152,11 @@ def test_of_two_that_were_active_the_one_that_served_stays_whatever_its_term(ser
 def test_of_two_that_nobody_used_the_later_term_stays() -> None:
     world = World(seed=4, strangers=False)
     world.form()
-    world.isolated, world.cut = True, ALL_PATHS
+    world.isolated = True
+    world.cut = ALL_PATHS
     world.run(8)
     assert active(world) == ["a", "b"]
-    world.isolated, world.cut = False, set()
+    world.isolated = False
+    world.cut = set()
     world.run(0.5)
     assert active(world) == ["b"], "it took over later"

@@ -9,7 +9,8 @@ from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.graceful_restart import MIN_RESTART_S
 from flask_hsmx_cluster.decision.model import MAX_TERM, Cause, CauseKind, HandoverReason, MessageType, Phase, Term
 
-from .world import ALL_PATHS, Machine, World, active
+from .machine import Machine
+from .world import ALL_PATHS, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 
 #: What a new process is given here, s: as little as can be, for quick tests.
@@ -59,7 +60,8 @@ def test_a_restart_of_the_active_agent_moves_nothing(takes_s: float, strangers: 
     world.restart("a", takes_s)
     world.run(3)
     assert active(world) == ["a"] and world.core("a").term == term, world.log
-    assert world.none_longest == 0 and world.both == 0
+    assert world.none_longest == 0
+    assert world.both == 0
     assert "peer_restarts" in world.kinds("b") and "hold" not in world.kinds("b"), "it waits, and knows for what"
 
 
@@ -147,7 +149,9 @@ def test_a_restart_is_refused_where_the_other_gateway_does_not_confirm() -> None
     assert not world.machines["a"].handovers[-1].ok and active(world) == ["a"], world.log
     world.machines["b"].frozen = False
     world.run(3)
-    assert active(world) == ["a"] and not world.core("b").restart.peer_away() and world.both == 0
+    assert active(world) == ["a"]
+    assert not world.core("b").restart.peer_away()
+    assert world.both == 0
     world.power_off("a")
     world.run(0.3)
     assert active(world) == ["b"], "it waits for nothing any more"
@@ -167,7 +171,8 @@ def test_the_only_gateway_of_its_cluster_has_all_the_time_that_was_asked_for() -
     world.machines["b"].member = world.machines["a"].member = False
     world.start("a", claim=True)
     world.run(3)
-    assert active(world) == ["a"] and not world.core("a").plan.peer
+    assert active(world) == ["a"]
+    assert not world.core("a").plan.peer
     world.forget_figures()
     world.restart("a", RESTART_S - 1)
     world.run(3)
@@ -203,14 +208,16 @@ def test_every_goodbye_is_lost(seed: int) -> None:
             world.cut = ALL_PATHS
 
     world.observers.append(cut)
-    assert world.ask_restart("a") and world.cut
+    assert world.ask_restart("a")
+    assert world.cut
     world.observers.remove(cut)
     world.cut = set()
     world.run(RESTART_S - 1)
     assert active(world) == [] and world.both == 0, world.log
     world.start("a", machine_boot=False)
     world.run(4)
-    assert active(world) == ["a"] and world.none_longest == 0
+    assert active(world) == ["a"]
+    assert world.none_longest == 0
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -234,7 +241,9 @@ def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
     assert active(world) == [] and world.holders() == ["a"] and world.core("b").phase is Phase.HOLDING, world.log
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"] and world.none_longest == 0 and world.both == 0
+    assert active(world) == ["a"]
+    assert world.none_longest == 0
+    assert world.both == 0
 
 
 def test_a_killed_agent_after_a_restart_is_relieved_within_an_ordinary_lease() -> None:
@@ -251,7 +260,8 @@ def test_the_right_to_write_is_kept_first_and_a_database_that_does_not_answer_is
     silent: bool, broken: bool
 ) -> None:
     world = formed(data=True)
-    world.machines["a"].database.silent, world.machines["a"].database.broken = silent, broken
+    world.machines["a"].database.silent = silent
+    world.machines["a"].database.broken = broken
     before = world.now
     assert world.ask_restart("a") and world.now - before < 0.5, world.log
     assert world.machines["a"].database.log[-1] == "KeepData", "no renewal shortens it again"
@@ -263,7 +273,8 @@ def test_a_passive_agent_that_restarts_says_so() -> None:
     world.restart("b", 2.0)
     world.run(3)
     assert active(world) == ["a"] and world.both == 0 and world.none_longest == 0, world.log
-    assert "peer_restarts" in world.kinds("a") and "peer_stopped" not in world.kinds("a")
+    assert "peer_restarts" in world.kinds("a")
+    assert "peer_stopped" not in world.kinds("a")
 
 
 @pytest.mark.parametrize("follows", [True, False])
@@ -284,7 +295,9 @@ def test_writes_go_on_waiting_for_a_database_whose_agent_alone_restarts(follows:
     for _ in range(15):
         world.follow("a", True)
         world.run(0.2)
-    assert world.machines["a"].database.synchronous and active(world) == ["a"] and world.both == 0
+    assert world.machines["a"].database.synchronous
+    assert active(world) == ["a"]
+    assert world.both == 0
 
 
 def test_an_old_answer_does_not_stand_for_another_question() -> None:
@@ -306,7 +319,8 @@ def test_a_gateway_without_a_term_number_stays_passive_and_says_so() -> None:
     world.core("b").terms.watch(Term(MAX_TERM, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
-    assert active(world) == ["a"] and not world.machines["a"].handovers[-1].ok
+    assert active(world) == ["a"]
+    assert not world.machines["a"].handovers[-1].ok
     world.power_off("a")
     world.run(10)
     assert active(world) == [] and world.kinds("b").count("terms_used_up") == 1, world.log
@@ -320,7 +334,8 @@ def test_the_last_number_is_used_and_nothing_wraps() -> None:
     world.core("b").terms.watch(Term(MAX_TERM - 1, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
-    assert active(world) == ["b"] and world.core("b").term.counter == MAX_TERM
+    assert active(world) == ["b"]
+    assert world.core("b").term.counter == MAX_TERM
     world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"], "A has seen the last one"
@@ -346,7 +361,8 @@ def test_an_operator_ends_a_hold_and_it_is_recorded_who_did() -> None:
     assert world.machines["b"].handovers[-1].ok and active(world) == ["a", "b"], "what the operator was told"
     assert "double" in world.kinds("a"), "and is shown"
     note = next(note for note in world.machines["b"].notes if note.kind == "active")
-    assert "Ada forced a takeover" in note.text and "the virtual IP answered on lan0" in note.evidence
+    assert "Ada forced a takeover" in note.text
+    assert "the virtual IP answered on lan0" in note.evidence
     world.cut = set()
     world.run(1)
     assert len(active(world)) == 1 and world.serving() == active(world), "healed: one stays"
@@ -360,7 +376,8 @@ def test_an_operator_ends_nothing_where_nothing_waits() -> None:
     world = holding()
     world._tell(world.machines["b"], events.CloneHeard("lan0 (Ethernet)"))
     world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
-    assert not world.machines["b"].handovers[-1].ok and active(world) == ["a"]
+    assert not world.machines["b"].handovers[-1].ok
+    assert active(world) == ["a"]
     assert "identity" in world.machines["b"].handovers[-1].text
 
 
@@ -428,7 +445,8 @@ def test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay
     world = preferring()
     took = returned_after(world, 20)
     assert took is not None and DELAY_S + 3 < took < DELAY_S + 4.5, "boot hold, and the delay"
-    assert world.both == 0 and world.none_longest < 0.02
+    assert world.both == 0
+    assert world.none_longest < 0.02
     assert world.core("b").preference.left_s() is None
 
 
@@ -450,7 +468,8 @@ def test_the_delay_doubles_while_returns_do_not_last() -> None:
         fail(world, 1)
     assert all(waits), waits
     first, second, third = (wait or 0.0 for wait in waits)
-    assert second - first == pytest.approx(DELAY_S, abs=0.5) and third - second == pytest.approx(2 * DELAY_S, abs=0.5)
+    assert second - first == pytest.approx(DELAY_S, abs=0.5)
+    assert third - second == pytest.approx(2 * DELAY_S, abs=0.5)
     world.core("b").preference.changed()
     assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
@@ -461,7 +480,8 @@ def test_the_time_restarts_with_each_doubt() -> None:
     assert world.core("b").preference.left_s()
     world.set_carrier("a", "lan0", False)
     world.run(0.5)
-    assert world.core("b").preference.left_s() is None and "not healthy" in world.core("b").preference.why_not()
+    assert world.core("b").preference.left_s() is None
+    assert "not healthy" in world.core("b").preference.why_not()
     world.set_carrier("a", "lan0", True)
     took = returned_after(world, 20)
     assert took is not None and took > DELAY_S + 4, "healthy again only after a while, and the delay"
@@ -472,7 +492,8 @@ def test_never_before_it_has_every_write() -> None:
     for _ in range(100):
         world.follow("b", False)
         world.run(0.2)
-    assert active(world) == ["b"] and "all writes" in world.core("b").preference.why_not()
+    assert active(world) == ["b"]
+    assert "all writes" in world.core("b").preference.why_not()
     began = world.now
     while active(world) != ["a"] and world.now < began + 20:
         world.follow("b", True)
@@ -487,7 +508,8 @@ def test_never_during_maintenance(name: str) -> None:
     assert returned_after(world, 15) is None
     world._tell(world.machines[name], events.MaintenanceSet(False))
     took = returned_after(world, 15)
-    assert took is not None and took >= DELAY_S
+    assert took is not None
+    assert took >= DELAY_S
 
 
 def test_never_while_something_else_speaks_against_it() -> None:
@@ -524,7 +546,8 @@ def test_a_real_failure_ends_what_the_operator_asked_for() -> None:
     world.run(6)
     world._tell(world.machines["b"], events.HealthReport(check, False))
     fail(world, 1)
-    assert not world.core("b").preference.asked and returned_after(world, 40) is not None
+    assert not world.core("b").preference.asked
+    assert returned_after(world, 40) is not None
 
 
 def test_a_preferred_gateway_that_cannot_take_over_is_asked_less_and_less_often() -> None:
@@ -533,4 +556,5 @@ def test_a_preferred_gateway_that_cannot_take_over_is_asked_less_and_less_often(
     world.run(60)
     tries = [note for note in world.machines["b"].notes if "Became passive: the preferred" in note.text]
     assert 1 <= len(tries) <= 3 and active(world) == ["b"], world.log
-    assert world.core("b").preference.delay_s() >= 4 * DELAY_S and world.both == 0
+    assert world.core("b").preference.delay_s() >= 4 * DELAY_S
+    assert world.both == 0

@@ -41,7 +41,8 @@ def test_the_addresses_wait_for_what_comes_before_them(data: bool) -> None:
         assert world.holders() == []
     assert not data or world.machines["b"].database.term is not None, "the data comes first"
     world.run(0.15)
-    assert active(world) == ["b"] and world.holders() == []
+    assert active(world) == ["b"]
+    assert world.holders() == []
     world.run(0.1)
     assert world.holders() == ["b"]
 
@@ -52,7 +53,8 @@ def test_nothing_is_waited_for_where_nothing_follows_the_role() -> None:
     world.power_off("a")
     while not active(world):
         world.run(0.001)
-    assert world.holders() == ["b"] and world.machines["b"].followers.log == []
+    assert world.holders() == ["b"]
+    assert world.machines["b"].followers.log == []
 
 
 @pytest.mark.parametrize("data", [False, True])
@@ -61,10 +63,12 @@ def test_a_hook_that_hangs_delays_a_take_over_for_its_limit_and_no_longer(data: 
     world.machines["b"].followers.hang = True
     world.power_off("a")
     world.run(MAX_SERVICES_S + 0.3)
-    assert world.holders() == ["b"] and "services_late" in kinds(world, "b")
+    assert world.holders() == ["b"]
+    assert "services_late" in kinds(world, "b")
     assert world.none_longest < MAX_SERVICES_S + 0.2
     world.run(10)
-    assert world.holders() == ["b"] and active(world) == ["b"]
+    assert world.holders() == ["b"]
+    assert active(world) == ["b"]
 
 
 @pytest.mark.parametrize("data", [False, True])
@@ -73,12 +77,16 @@ def test_a_hand_over_ends_what_runs_on_one_gateway_only_while_it_still_serves(da
     world.machines["a"].followers.delay_s = 0.3
     request(world)
     world.run(0.25)
-    assert world.machines["a"].followers.log == ["RetireServices"] and world.holders() == ["a"]
+    assert world.machines["a"].followers.log == ["RetireServices"]
+    assert world.holders() == ["a"]
     assert not data or world.machines["a"].database.term is not None, "writes are not refused yet"
     world.run(0.5)
-    assert world.holders() == ["b"] and world.machines["a"].handovers[-1].ok
+    assert world.holders() == ["b"]
+    assert world.machines["a"].handovers[-1].ok
     assert world.machines["b"].followers.log == ["PrepareServices"]
-    assert world.services_twice == 0 and world.both == 0 and world.none_longest < 0.1
+    assert world.services_twice == 0
+    assert world.both == 0
+    assert world.none_longest < 0.1
 
 
 @pytest.mark.parametrize("who", ["a", "b", "ab"])
@@ -89,7 +97,8 @@ def test_a_hand_over_succeeds_although_something_hangs(who: str) -> None:
     request(world)
     world.run(2 * MAX_SERVICES_S + 0.5)
     assert world.holders() == ["b"] and world.machines["a"].handovers[-1].ok, world.log
-    assert world.both == 0 and world.none_longest < MAX_SERVICES_S + 0.1
+    assert world.both == 0
+    assert world.none_longest < MAX_SERVICES_S + 0.1
 
 
 def test_a_hand_over_that_fails_has_them_go_on() -> None:
@@ -100,7 +109,8 @@ def test_a_hand_over_that_fails_has_them_go_on() -> None:
     world._tell(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.5)
     assert not world.machines["a"].handovers[-1].ok
-    assert world.machines["a"].followers.log == ["RetireServices", "KeepServices"] and world.holders() == ["a"]
+    assert world.machines["a"].followers.log == ["RetireServices", "KeepServices"]
+    assert world.holders() == ["a"]
     world._tell(world.machines["b"], events.MaintenanceSet(False))
     world.machines["a"].followers.hang = False
     request(world)
@@ -121,12 +131,14 @@ def test_the_role_is_not_passed_on_before_the_addresses_are_there() -> None:
     world.run(0.1)
     world._tell(world.machines["a"], events.MaintenanceSet(True))
     world.run(5)
-    assert world.holders() == ["b"] and not b.handovers[-1].ok
+    assert world.holders() == ["b"]
+    assert not b.handovers[-1].ok
     world._tell(world.machines["a"], events.MaintenanceSet(False))
     world._tell(b, events.FailoverRequested(HandoverReason.REQUEST))
     b.followers.hang = False
     world.run(1)
-    assert world.holders() == ["a"] and world.services_twice == 0
+    assert world.holders() == ["a"]
+    assert world.services_twice == 0
 
 
 def test_an_agent_that_is_restarted_within_its_lease_waits_for_nothing() -> None:
@@ -136,7 +148,9 @@ def test_an_agent_that_is_restarted_within_its_lease_waits_for_nothing() -> None
     world.run(0.3)
     world.start("a", machine_boot=False)
     world.run(5)
-    assert active(world) == ["a"] and world.none_longest == 0 and world.machines["a"].followers.log == []
+    assert active(world) == ["a"]
+    assert world.none_longest == 0
+    assert world.machines["a"].followers.log == []
 
 
 @pytest.mark.parametrize(("how", "released"), [("request", True), ("power_off", False), ("kill", True)])
@@ -147,7 +161,8 @@ def test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended(how: s
     request(world) if how == "request" else getattr(world, how)("a")
     while active(world) != ["b"] or not world.released:
         world.run(0.001)
-    assert world.released == [released] and not world.machines["a"].followers.on
+    assert world.released == [released]
+    assert not world.machines["a"].followers.on
 
 
 def test_an_answer_of_an_earlier_term_is_none() -> None:
@@ -159,11 +174,13 @@ def test_an_answer_of_an_earlier_term_is_none() -> None:
     core = world.machines["b"].core
     assert core is not None
     world._tell(world.machines["b"], events.ServicesReady(core.start.adopt or world.machines["a"].terms[-1], False))
-    assert world.holders() == [] and core.role is Role.ACTIVE
+    assert world.holders() == []
+    assert core.role is Role.ACTIVE
 
 
 def test_a_check_of_the_hosts_moves_the_role_and_its_name_is_said() -> None:
-    world, card = formed(), Cause(CauseKind.SERVICE, 0)
+    world = formed()
+    card = Cause(CauseKind.SERVICE, 0)
     world._tell(world.machines["a"], events.HealthReport(card, True))
     world.run(0.5)
     assert active(world) == ["b"]
@@ -171,12 +188,14 @@ def test_a_check_of_the_hosts_moves_the_role_and_its_name_is_said() -> None:
 
 
 def test_a_check_that_fails_on_both_gateways_moves_nothing() -> None:
-    world, card = formed(), Cause(CauseKind.SERVICE, 0)
+    world = formed()
+    card = Cause(CauseKind.SERVICE, 0)
     for name in ("b", "a"):
         world._tell(world.machines[name], events.HealthReport(card, True))
         world.run(0.3)
     world.run(5)
-    assert active(world) == ["a"] and world.machines["a"].handovers == []
+    assert active(world) == ["a"]
+    assert world.machines["a"].handovers == []
 
 
 @pytest.mark.parametrize("seed", range(24))

@@ -24,16 +24,19 @@ from .world import World
 
 CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
 #: Seeds that the suite runs, and simulated minutes of each. At 100 ms and with more than one fault a minute.
-SEEDS, MINUTES = range(1, 41), 10.0
+SEEDS = range(1, 41)
+MINUTES = 10.0
 
 
 @pytest.mark.parametrize("seed", thorough_after(2, SEEDS))
 def test_nothing_breaks(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
-    assert case.faults is not None and len(case.faults) >= MINUTES
+    assert case.faults is not None
+    assert len(case.faults) >= MINUTES
     outcome = run(case)
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
-    assert outcome.seconds >= MINUTES * 60 and outcome.effects > 1000
+    assert outcome.seconds >= MINUTES * 60
+    assert outcome.effects > 1000
 
 
 @pytest.mark.parametrize("seed", thorough_after(1, range(1001, 1004)))
@@ -52,7 +55,8 @@ def test_nothing_breaks_with_an_arbiter(arbiter: str, seed: int) -> None:
 
 def test_a_lossy_network_moves_nothing() -> None:
     outcome = run(lossy(1, MINUTES))
-    assert outcome.terms == 1 and not outcome.violations
+    assert outcome.terms == 1
+    assert not outcome.violations
 
 
 @pytest.mark.parametrize("path", CORPUS, ids=lambda path: path.stem)
@@ -64,8 +68,10 @@ def test_what_once_broke_holds(path: Path) -> None:
 @pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
 def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
     case = Case.of_seed(seed, 3.0, 100)
-    first, second = run(case), run(case)
-    assert first.digest == second.digest and first.as_dict() == second.as_dict()
+    first = run(case)
+    second = run(case)
+    assert first.digest == second.digest
+    assert first.as_dict() == second.as_dict()
     assert first.digest != run(Case.of_seed(seed + 1, 3.0, 100)).digest
 
 
@@ -91,7 +97,9 @@ def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) ->
     found = shrink(case)
     assert found is not None
     small, name = found
-    assert name in ("two_holders", "two_after_parting") and small.faults is not None and len(small.faults) == 1
+    assert name in ("two_holders", "two_after_parting")
+    assert small.faults is not None
+    assert len(small.faults) == 1
     small.write(tmp_path / "small.json", name)
     assert Case.read(tmp_path / "small.json") == small.drawn()
     assert command_line.main(["replay", str(tmp_path / "small.json")]) == 1
@@ -100,7 +108,9 @@ def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) ->
 def test_the_command_line_says_what_came_of_a_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert command_line.main(["run", "--seed", "1", "--minutes", "1", "--json"]) == 0
     found = json.loads(capsys.readouterr().out)
-    assert found["seed"] == 1 and found["violations"] == [] and found["seconds"] >= 60
+    assert found["seed"] == 1
+    assert found["violations"] == []
+    assert found["seconds"] >= 60
     assert command_line.main(["run", "--seed", "1", "--minutes", "1"]) == 0
     assert "0 violations" in capsys.readouterr().out
 
@@ -110,7 +120,9 @@ def test_hours_go_on_where_they_were_interrupted(tmp_path: Path) -> None:
     first = run_seeds(60, 1.0, 1000, state, 1)
     state.write_text(state.read_text() + '{"seed": 7, "sec')  # cut short
     rows = run_seeds(120, 1.0, 1000, state, 1)
-    assert len(first) == 1 and first[0] in rows and len({row["seed"] for row in rows}) == len(rows) == 2
+    assert len(first) == 1
+    assert first[0] in rows
+    assert len({row["seed"] for row in rows}) == len(rows) == 2
     assert [row["seed"] for row in kept(state)] == [1, 2]
     assert summary(rows)["faults"] == sum(sum(row["faults"].values()) for row in rows)
 
@@ -124,7 +136,8 @@ def test_hours_of_another_source_do_not_count(tmp_path: Path, monkeypatch: pytes
     read: list[str] = []
     monkeypatch.setattr(Path, "read_bytes", lambda path: read.append(path.name) or b"")
     assert digest.__wrapped__() != digest()
-    assert {"core.py", "runtime.py", "machine.py", "run.py"} <= set(read) and "test_simulator.py" not in read
+    assert {"core.py", "runtime.py", "machine.py", "run.py"} <= set(read)
+    assert "test_simulator.py" not in read
 
 
 @pytest.mark.parametrize("arbiter", ["none", "either"])
@@ -144,7 +157,8 @@ def test_the_line_about_a_seed_that_failed_runs_what_was_run(
     shrunk: list[Case] = []
     monkeypatch.setattr("tests.simulation.shrink.shrink_to_file", lambda case, _path: shrunk.append(case) or 0)
     command_line.main(printed.removeprefix("python -m tests.simulation ").split())
-    assert shrunk == [Case.of_seed(3, 0.25, 0, arbiter)] and shrunk[0].heartbeat_ms == row["heartbeat_ms"] == 500
+    assert shrunk == [Case.of_seed(3, 0.25, 0, arbiter)]
+    assert shrunk[0].heartbeat_ms == row["heartbeat_ms"] == 500
     assert f"--minutes 0.25 --heartbeat-ms {row['heartbeat_ms']}" in printed
 
 
@@ -152,7 +166,8 @@ def test_every_kind_of_fault_is_drawn_and_every_invariant_has_a_name_of_its_own(
     for arbiter, missing in (("none", NEEDS_ARBITER), ("either", set())):
         cases = [Case.of_seed(seed, MINUTES, 100, arbiter).drawn() for seed in SEEDS]
         assert {fault.kind for case in cases for fault in case.faults or ()} == KINDS.keys() - missing
-    assert len(set(NAMES)) == len(INVARIANTS) and all(one.promise and one.bound for one in INVARIANTS)
+    assert len(set(NAMES)) == len(INVARIANTS)
+    assert all(one.promise and one.bound for one in INVARIANTS)
 
 
 def test_a_bad_wire_is_one_of_them_and_one_direction_or_all_as_in_older_files() -> None:
@@ -163,14 +178,16 @@ def test_a_bad_wire_is_one_of_them_and_one_direction_or_all_as_in_older_files() 
         assert sum(wire.loss == 0.2 for wire in world.wires.values()) == count
         assert (world.wires["sync", "b"].loss, world.loss) == (0.2, 0.0 if which else 0.2)
         KINDS["loss"].end(world, fault)
-        assert not world.loss and not any(wire.loss for wire in world.wires.values())
+        assert not world.loss
+        assert not any(wire.loss for wire in world.wires.values())
     struck = [
         fault.which
         for seed in SEEDS
         for fault in Case.of_seed(seed, MINUTES, 100).drawn().faults or ()
         if fault.kind in ("loss", "jitter", "late", "duplicates", "reordering", "corruption")
     ]
-    assert 0.3 < struck.count("") / len(struck) < 0.7 and any(one.endswith(" one way") for one in struck)
+    assert 0.3 < struck.count("") / len(struck) < 0.7
+    assert any(one.endswith(" one way") for one in struck)
 
 
 def test_a_fifth_of_all_datagrams_is_lost_where_that_is_said() -> None:

@@ -40,9 +40,12 @@ def test_the_one_that_followed_waits_and_then_serves_with_a_word_about_it() -> N
     b_alone(world)
     world.run(HOLD_S + WAIT_S - 0.5)
     core = world.machines["b"].core
-    assert active(world) == [] and core is not None and core.passive.waits_for_data()
+    assert active(world) == []
+    assert core is not None
+    assert core.passive.waits_for_data()
     world.run(1.5)
-    assert active(world) == ["b"] and world.holders() == ["b"]
+    assert active(world) == ["b"]
+    assert world.holders() == ["b"]
     assert kinds(world, "b").count("data_stale") == 1
 
 
@@ -54,7 +57,8 @@ def test_it_does_not_wait_once_the_other_one_is_there() -> None:
     world.run(HOLD_S + 2)
     assert active(world) == ["a"], "A wrote last"
     follow(world, 1)
-    assert world.machines["a"].database.synchronous and "data_stale" not in kinds(world, "a") + kinds(world, "b")
+    assert world.machines["a"].database.synchronous
+    assert "data_stale" not in kinds(world, "a") + kinds(world, "b")
 
 
 def test_for_ever_means_for_ever_and_a_changed_setting_ends_it() -> None:
@@ -62,7 +66,8 @@ def test_for_ever_means_for_ever_and_a_changed_setting_ends_it() -> None:
     b_alone(world)
     world.run(300)
     core = world.machines["b"].core
-    assert active(world) == [] and core is not None
+    assert active(world) == []
+    assert core is not None
     plan = core.plan
     core.replan(replace(plan, timing=replace(plan.timing, stale_wait_s=0.0)), world.now)
     world.run(1)
@@ -77,7 +82,8 @@ def test_the_one_that_wrote_last_does_not_wait() -> None:
     world.run(1)
     world.start("a")
     world.run(HOLD_S + 1)
-    assert active(world) == ["a"] and "data_stale" not in kinds(world, "a")
+    assert active(world) == ["a"]
+    assert "data_stale" not in kinds(world, "a")
 
 
 def test_after_a_common_power_failure_the_one_that_wrote_last_goes_first_though_it_would_lose_the_tie() -> None:
@@ -124,4 +130,6 @@ def test_without_shared_data_nobody_waits(first: str) -> None:
     world.run(HOLD_S + 1)
     assert active(world) == [first]
     core = world.machines[first].core
-    assert core is not None and core.role is Role.ACTIVE and not core.behind
+    assert core is not None
+    assert core.role is Role.ACTIVE
+    assert not core.behind

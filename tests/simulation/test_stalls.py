@@ -29,7 +29,8 @@ def test_a_machine_that_stood_still_once_is_given_more_time(world: World) -> Non
 def test_the_second_stall_moves_nothing(world: World) -> None:
     core = world.machines["b"].core
     assert core is not None
-    core.stalls.longest_s, core.stalls.at = 0.4, world.now
+    core.stalls.longest_s = 0.4
+    core.stalls.at = world.now
     world.pause("a", 0.4)
     world.run(2)
     assert active(world) == ["a"] and world.both == 0, world.log
@@ -43,7 +44,8 @@ def test_a_gateway_that_was_patient_has_not_stood_still_itself(world: World) -> 
     """Its usual questions were due meanwhile, and are again when its burst has shown nothing."""
     core = world.machines["b"].core
     assert core is not None
-    core.stalls.longest_s, core.stalls.at = 1.6, world.now
+    core.stalls.longest_s = 1.6
+    core.stalls.at = world.now
     world.set_carrier("b", "lan0", False)
     world.run(0.1)
     world.power_off("a", switched=True)
@@ -72,7 +74,8 @@ def test_answers_that_are_read_late_count_for_nothing(world: World) -> None:
 
 def test_who_may_have_other_addresses_by_now_has_a_lease_to_say_so(world: World) -> None:
     """Its settings changed, and its agent stood still before it could tell."""
-    a, b = world.machines["a"], world.machines["b"]
+    a = world.machines["a"]
+    b = world.machines["b"]
     b.tell(events.SettingsExpected())
     a.frozen = True
     world.settings["a"] = (1, "10.0.0.101")

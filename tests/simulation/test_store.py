@@ -69,7 +69,8 @@ def test_an_agent_that_dies_at_once_after_its_claim_goes_on_with_that_one() -> N
     world.fail_over("b")
     while active(world) != ["a"]:
         world.run(0.001)
-    assert machine.core is not None and machine.core.term.counter > first.counter
+    assert machine.core is not None
+    assert machine.core.term.counter > first.counter
     last = machine.core.term
     world.kill("a")
     world.run(0.3)
@@ -91,7 +92,8 @@ def test_a_term_whose_lease_is_over_is_no_longer_resumed_and_not_used_again(worl
     world.fail_over("a")
     world.run(1)
     last = machine.core.term.counter
-    assert active(world) == ["b"] and last > 500
+    assert active(world) == ["b"]
+    assert last > 500
     machine.writer.store.full = False
     world.kill("b")
     world.power_off("a")
@@ -107,7 +109,9 @@ def test_a_term_that_ended_with_its_lease_is_forgotten_when_the_agent_comes_back
     world.run(1)
     world.kill("b")
     world.run(20)
-    assert active(world) == ["a"] and machine.term_memory.recall("b" * 32, CLUSTER) is not None
+    assert active(world) == ["a"]
+    assert machine.term_memory.recall("b" * 32, CLUSTER) is not None
     machine.start_agent()
     world.run(5)
-    assert active(world) == ["a"] and machine.term_memory.recall("b" * 32, CLUSTER) is None
+    assert active(world) == ["a"]
+    assert machine.term_memory.recall("b" * 32, CLUSTER) is None

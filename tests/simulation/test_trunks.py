@@ -20,7 +20,8 @@ def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken:
     inject(world, Fault(0, "native_vlan_dead", broken, 30))
     world.run(40)
     assert world.serving() == [serves] and len(world.terms) == terms, world.log
-    assert world.none_longest <= DEAD_LAN_S and world.both == 0
+    assert world.none_longest <= DEAD_LAN_S
+    assert world.both == 0
 
 
 def test_the_port_of_a_vlan_hears_that_vlan_and_none_within_it() -> None:

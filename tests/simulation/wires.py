@@ -15,7 +15,8 @@ SOCKET_HOLDS = 250
 #: Datagrams taken from a path in one turn, as in the agent.
 DATAGRAMS_PER_TURN = 32
 #: Shortest way of a datagram, and how much longer it may be, s.
-DELAY_S, JITTER_S = 0.0003, 0.004
+DELAY_S = 0.0003
+JITTER_S = 0.004
 
 
 @dataclass
@@ -57,7 +58,8 @@ class SimulatedPath:
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
-        world, wire = machine.world, self.wire
+        world = machine.world
+        wire = self.wire
         world.digest.update(data)
         dice = world.dice
         if wire.tap is not None:

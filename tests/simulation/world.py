@@ -75,7 +75,9 @@ class World:
         self.isolated = False
         self.loss = 0.0
         self.strangers = strangers
-        self.data, self.synchronous, self.services = data, synchronous, services
+        self.data = data
+        self.synchronous = synchronous
+        self.services = services
         self.wires = {(path.name, name): Wire() for path in PATHS for name in MACS}
         self.no_wire = Wire(cut=True)
         self.references = False  #: each gateway asks for a reference address
@@ -92,7 +94,8 @@ class World:
         self.forget_figures()
         self.machines = {name: Machine(name, self) for name in MACS}
         a, b = self.machines.values()
-        a.peer, b.peer = b, a
+        a.peer = b
+        b.peer = a
         for machine in self.machines.values():
             machine.clocks.boot(self.now)
         self.lan = Lan(self)
@@ -162,7 +165,8 @@ class World:
         """The kernel comes up."""
         machine.lease_until = machine.lost_at = float("-inf")
         machine.term_memory.lose()
-        machine.powered, machine.paused = True, False
+        machine.powered = True
+        machine.paused = False
         machine.clocks.boot(machine.clocks.boot_s())
         machine.database.crash()
         for port in DIRECT_PORTS:
@@ -269,7 +273,8 @@ class World:
         """Return whether a datagram could pass: cables, switch, power. Loss is the wire's."""
         if self.cut and (path in self.cut or f"{path}:{sender}" in self.cut):
             return False
-        a, b = self.machines["a"], self.machines["b"]
+        a = self.machines["a"]
+        b = self.machines["b"]
         if path == "service" and not (a.own_address and b.own_address):
             return False
         if port == "lan0":
@@ -307,10 +312,13 @@ class World:
 
     def watch(self) -> None:
         """Keep the figures that count: called whenever somebody's address, power or cable may have changed."""
-        now, serving = self.now, len(self.serving())
+        now = self.now
+        serving = len(self.serving())
         if serving != self._serving:
-            self.both, self.none_longest = self.both, self.none_longest
-            self._serving, self._since = serving, now
+            self.both = self.both
+            self.none_longest = self.none_longest
+            self._serving = serving
+            self._since = now
         twice = all(machine.followers.on for machine in self.machines.values())
         if twice != (self._twice_since is not None):
             self.services_twice = self.services_twice
@@ -347,7 +355,8 @@ class World:
 
     def forget_figures(self) -> None:
         self._both = self._none = self._twice = 0.0
-        self._serving, self._since = 0, self.now
+        self._serving = 0
+        self._since = self.now
         self._twice_since: float | None = None
 
 

@@ -14,10 +14,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.api import AgentAPI
 from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.agent.readiness import ReadinessManager
 from flask_hsmx_cluster.agent.state_disk import StateDiskManager
 from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.agent.workers import ReplicatorProcess
+from flask_hsmx_cluster.core.node.agent import Agent
+from flask_hsmx_cluster.core.rpc.request import arguments_of
 from flask_hsmx_cluster.decision.model import Cause
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.heartbeat.topology import Membership
@@ -107,6 +111,7 @@ class FakeHeartbeat:
                 "why": "",
                 "phase": "following",
                 "term": 1,
+                "health": [],
             },
             "peer": {"id": peer.node_id, "name": peer.name, "role": "unknown", "revision": self.revision_of_peer}
             if peer
@@ -116,6 +121,9 @@ class FakeHeartbeat:
                 for kind, state in self.path_states.items()
             ],
             "virtual_ips": [],
+            "router_advertisements": [],
+            "preference": None,
+            "arbiter": None,
             "alarms": [],
             "pair_proofs": [],
             "data": {"synchronous": False, "degraded_since_s": None, "follower": None},
@@ -139,13 +147,23 @@ class FakeHeartbeat:
             self.role = "active" if membership.claim or alone else "passive"
         self.membership = membership
 
-    def request(self, action: str, **arguments: Any) -> dict[str, Any]:
-        self.requests.append((action, arguments))
-        if action == "maintenance":
-            return {"on": arguments["on"], "left_s": arguments["duration_s"] if arguments["on"] else 0}
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
+        self.requests.append(
+            ("maintenance", {"on": on, "duration_s": duration_s, **({"force": True} if force else {})})
+        )
+
+    def take_over(self, operator: str) -> None:
+        self.requests.append(("take_over", {"by": operator}))
+
+    def prepare_restart(self, within_s: float) -> None:
+        self.requests.append(("restart", {"within_s": within_s}))
+
+    def fail_over(self, force: bool) -> dict[str, Any]:
+        self.requests.append(("failover", {"force": True} if force else {}))
         if self.role != "active" or self.other is None or self.other.role != "passive":
             raise RequestRefused("The other gateway is not ready.")
-        self.role, self.other.role = "passive", "active"
+        self.role = "passive"
+        self.other.role = "active"
         return {"took_ms": 1.0, "to": "B"}
 
     def ports(self) -> list[dict[str, Any]]:
@@ -206,13 +224,40 @@ class FakeHand:
         return next(one["addresses"] for one in self.ports if one["name"] == port)  # type: ignore[no-any-return]
 
 
+class Operator:
+    """Calls an agent's control requests as methods that have their wire names: ``operator.leave(force=True)``."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._control = agent.control
+
+    def __getattr__(self, wire_name: str) -> Callable[..., Any]:
+        declaration = self._control.declaration_of(wire_name)
+        declared = arguments_of(declaration)
+        names = sorted(declared, key=lambda name: not declared[name].required)
+
+        def call(*positional: Any, **named: Any) -> Any:
+            return self._control.dispatch(declaration(**dict(zip(names, positional, strict=False)), **named))
+
+        return call
+
+
 @dataclass
 class Gateway:
     config: AgentConfig
     store: NodeStore
     heartbeat: FakeHeartbeat
     hand: FakeHand
-    service: AgentAPI
+    agent: Agent
+    service: Operator
+    #: The names of the jobs that were asked to run at once.
+    woken: list[str]
+
+    def jobs(self) -> dict[str, Any]:
+        """Return period and function of each job that is scheduled now, by name."""
+        jobs: dict[str, Any] = {}
+        for manager in self.agent.managers:
+            manager.schedule_jobs(jobs.update)
+        return jobs
 
     def event_kinds(self) -> list[str]:
         return [event["kind"] for event in self.store.events()]
@@ -243,7 +288,8 @@ class World:
         self.gateways: dict[str, Gateway] = {}
         for name in "AB":
             self.start(name)
-        self.a, self.b = self.gateways["A"], self.gateways["B"]
+        self.a = self.gateways["A"]
+        self.b = self.gateways["B"]
 
     def start(self, name: str, heartbeat: FakeHeartbeat | None = None) -> Gateway:
         """Start, or start anew, an agent on its state directory."""
@@ -253,18 +299,32 @@ class World:
         (state_dir / "machine-id").write_text(f"machine {name}\n")
         scope = getattr(self.links.get(name), "scope", "")
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
-        store, heartbeat = NodeStore.open(config), heartbeat or FakeHeartbeat(number)
+        store = NodeStore.open(config)
+        heartbeat = heartbeat or FakeHeartbeat(number)
         hand = FakeHand(heartbeat)
-        service = AgentAPI(config, store, heartbeat, post=self._post, replicator=self.links.get(name), setter=hand)
+        woken: list[str] = []
+        agent = Agent(
+            config,
+            store,
+            heartbeat,
+            parts={ReplicatorProcess: self.links[name]} if name in self.links else {},
+            wake=woken.append,
+            job_status=list,
+            exit_process=lambda: None,
+            post=self._post,
+            address_setter=hand,
+        )
+        register_features(agent)
         if not self.proofs:
-            service._managers = [manager for manager in service._managers if not isinstance(manager, StateDiskManager)]
-            service._readiness.ask_peer = lambda: "not asked"
-            service._readiness._peer_evidence = lambda _peer, _now: []
-        gateway = Gateway(config, store, heartbeat, hand, service)
+            agent.managers.remove(agent.get(StateDiskManager))
+            agent.get(ReadinessManager).ask_peer = lambda: "not asked"
+            agent.get(ReadinessManager)._peer_evidence = lambda _peer, _now: []
+        gateway = Gateway(config, store, heartbeat, hand, agent, Operator(agent), woken)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
-        self.a.heartbeat.other, self.b.heartbeat.other = self.b.heartbeat, self.a.heartbeat
-        gateway.service.start()
+        self.a.heartbeat.other = self.b.heartbeat
+        self.b.heartbeat.other = self.a.heartbeat
+        gateway.agent.membership.resume()
         return gateway
 
     def restart(self, name: str) -> Gateway:
@@ -328,7 +388,7 @@ def full_disk(store: NodeStore) -> Iterator[None]:
     """Let a node store be read, and refuse whatever is to be written."""
 
     def refuse(on: bool) -> None:
-        with store._engine.connect() as connection:
+        with store.file._engine.connect() as connection:
             connection.exec_driver_sql(f"PRAGMA query_only = {int(on)}")
 
     refuse(True)
@@ -366,18 +426,21 @@ def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(HeardWindow, "unheard", set())
     monkeypatch.setattr(checks, "reachable", lambda route, port: "")
     monkeypatch.setattr("flask_hsmx_cluster.preflight.ports.reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.agent.cluster.host_key", lambda files: "")  # both are this machine
+    monkeypatch.setattr("flask_hsmx_cluster.peer.own_facts.host_key", lambda files: "")  # both are this machine
 
 
 def deliver(gateway: Gateway) -> str | None:
-    return gateway.service.periodic_jobs()["deliver settings"][1]()
+    return gateway.jobs()["deliver settings"][1]()
 
 
 def hold_s(gateway: Gateway) -> int:
     """What the hot side has in force; also says that store and hot side agree."""
-    membership, heads = gateway.heartbeat.membership, gateway.store.heads()
-    assert membership is not None and heads is not None
-    assert membership.settings == heads.applied.settings and membership.digest == heads.applied.digest
+    membership = gateway.heartbeat.membership
+    revision_state = gateway.store.revision_state()
+    assert membership is not None
+    assert revision_state is not None
+    assert membership.settings == revision_state.applied.settings
+    assert membership.digest == revision_state.applied.digest
     return membership.settings.advanced.boot_hold_s
 
 
@@ -388,7 +451,9 @@ class Stop:
         pass
 
     def __init__(self, at: int, delivered: bool) -> None:
-        self.at, self.delivered, self.seen = at, delivered, 0
+        self.at = at
+        self.delivered = delivered
+        self.seen = 0
 
     def __call__(self, to: str, path: str, deliver: Callable[[], bytes]) -> bytes:
         self.seen += 1

@@ -153,11 +153,11 @@ def test_the_notifier_gets_the_cause_only(world, monkeypatch):
     snapshot = world.a.heartbeat.snapshot() | {"alarms": [alarm("peer"), alarm("degraded")]}
     monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: snapshot)
     world.b.service.maintenance(on=True)
-    assert world.a.service.situation()["alarms"] == []
+    assert world.a.agent.status.get_summary()["alarms"] == []
     world.b.service.maintenance(on=False)
-    assert world.a.service.situation()["alarms"] == []  # it gets a moment to return
+    assert world.a.agent.status.get_summary()["alarms"] == []  # it gets a moment to return
     monkeypatch.setattr(agent_status, "boot_time_s", lambda: boot_time_s() + OUTLIVE_DELAY_S)
-    assert [entry["key"] for entry in world.a.service.situation()["alarms"]] == ["peer"]
+    assert [entry["key"] for entry in world.a.agent.status.get_summary()["alarms"]] == ["peer"]
 
 
 def test_a_silent_gateway_is_in_maintenance_until_its_time_is_over(world, monkeypatch):
@@ -180,5 +180,5 @@ def test_a_gateway_that_dies_after_its_maintenance_is_an_alarm(world, monkeypatc
         heard["peer"] |= {"role": "passive", "maintenance": False}
         with monkeypatch.context() as patch:
             patch.setattr(world.a.heartbeat, "snapshot", lambda: heard)
-            world.a.service.periodic_jobs()["alarms"][1]()
+            world.a.jobs()["alarms"][1]()
     assert silent_peer(world, monkeypatch) == {"peer": None}

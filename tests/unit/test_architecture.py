@@ -97,4 +97,5 @@ def test_a_web_worker_loads_neither_the_node_store_nor_the_command_line():
         f"{NAME}.HSMXCluster(app, allow_unprotected=True); print(*sys.modules)"
     )
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert f"{NAME}.web.blueprint" in loaded and not {f"{NAME}.models", "sqlalchemy.orm", f"{NAME}.cli"} & set(loaded)
+    assert f"{NAME}.web.blueprint" in loaded
+    assert not {f"{NAME}.models", "sqlalchemy.orm", f"{NAME}.cli"} & set(loaded)

@@ -154,7 +154,8 @@ def test_what_a_gateway_without_power_held_does_not_count() -> None:
 
 
 def test_every_kind_has_a_bound_with_a_reason_and_can_be_done() -> None:
-    assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(DEEDS) and not FAULTS.keys() & HARMLESS.keys()
+    assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(DEEDS)
+    assert not FAULTS.keys() & HARMLESS.keys()
     assert all(bound([kind], arbiter=arbiter).why for kind in KINDS for arbiter in ArbiterUse)
 
 
@@ -316,7 +317,8 @@ def test_until_both_agents_have_started_nobody_can_serve() -> None:
     record.add(lane(HELD, "a"), VIRTUAL_IP, 115, 130)
     record.add(WORKED, "in order", 105, 120, why="")
     record.add(NO_ANSWER, "gap", 101, 115)
-    assert broken(record) == [] and judge(record).none_ms == pytest.approx(2000)
+    assert broken(record) == []
+    assert judge(record).none_ms == pytest.approx(2000)
     record.add(NO_ANSWER, "gap", 113, 113 + bound(["boot_both"]).none_ms / 1000 + 0.001)
     assert broken(record) == ["none"]
 
@@ -403,8 +405,11 @@ def test_the_picture_is_whole_and_tells_what_broke() -> None:
     texts = [text.text or "" for text in root.iter("{http://www.w3.org/2000/svg}text")]
     assert any(text.startswith("BROKEN two_holders: two gateways had an address for 2.0 ms") for text in texts)
     assert any(text.startswith("BROKEN lost_acknowledged") for text in texts)
-    assert "power_off (a, active)" in texts and f"{VIRTUAL_IP} on b" in texts and "160 ms" in texts
-    assert "prefers-color-scheme: dark" in picture and "http" not in picture.replace("http://www.w3.org/2000/svg", "")
+    assert "power_off (a, active)" in texts
+    assert f"{VIRTUAL_IP} on b" in texts
+    assert "160 ms" in texts
+    assert "prefers-color-scheme: dark" in picture
+    assert "http" not in picture.replace("http://www.w3.org/2000/svg", "")
 
 
 def test_a_picture_of_a_whole_run_has_all_of_its_faults() -> None:

@@ -104,7 +104,8 @@ def applied(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[
 
 def test_what_the_cluster_settings_state_comes_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(network, "read_ports", lambda: [LAN])
-    daemon, stated = Daemon(tmp_path, tmp_path / "result.json"), tmp_path / network.STATED_FILE
+    daemon = Daemon(tmp_path, tmp_path / "result.json")
+    stated = tmp_path / network.STATED_FILE
     wan = {"wan0": ["203.0.113.3/29"]}
     assert applied(daemon, monkeypatch) is None
     state(stated, 100, in_cluster=True, ports=wan, replaced={})

@@ -12,7 +12,8 @@ import flask_hsmx_cluster
 
 
 def test_a_firmwares_own_modules_are_not_taken_for_pythons(tmp_path: Path) -> None:
-    installed, firmware = tmp_path / "site-packages", tmp_path / "firmware"
+    installed = tmp_path / "site-packages"
+    firmware = tmp_path / "firmware"
     shutil.copytree(Path(flask_hsmx_cluster.__file__).parent, installed / "flask_hsmx_cluster")
     firmware.mkdir()
     (firmware / "queue.py").write_text("raise ImportError('the queue at the reception')")

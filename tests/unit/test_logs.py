@@ -55,7 +55,8 @@ def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
     assert lines[3] == "<3>The thread fifth has failed"
     failed = lines.index("<2>The process has failed")
     assert all(line.startswith("<3>") for line in lines[3:failed]), "a traceback, too"
-    assert all(line.startswith("<2>") for line in lines[failed:]) and lines[-1] == "<2>ValueError: sixth"
+    assert all(line.startswith("<2>") for line in lines[failed:])
+    assert lines[-1] == "<2>ValueError: sixth"
 
 
 @pytest.mark.parametrize("to_journal", [True, False])
@@ -89,7 +90,8 @@ base.complain(errors.ConfigError("It is wrong.", "Correct it."))
 
 def test_elsewhere_a_line_has_time_and_level() -> None:
     lines = said(to_journal=False)
-    assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond") and lines[0][:2] == "20"
+    assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond")
+    assert lines[0][:2] == "20"
     assert lines[1].endswith(" WARNING flask_hsmx_cluster.test: third")
 
 
@@ -125,11 +127,13 @@ def test_only_what_nobody_has_foreseen_has_a_traceback(caplog: pytest.LogCapture
         trouble.failed("odd", unexpected=True)
     first, second = caplog.records
     assert (first.levelno, first.exc_text) == (logging.INFO, None)
-    assert second.levelno == logging.ERROR and "Traceback" in str(second.exc_text)
+    assert second.levelno == logging.ERROR
+    assert "Traceback" in str(second.exc_text)
 
 
 def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    now, passed = [1000.0], []
+    now = [1000.0]
+    passed = []
     monkeypatch.setattr(logs.time, "monotonic", lambda: now[0])
     once = ErrorsOnce()
 
@@ -217,7 +221,9 @@ def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.L
 
 
 def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture) -> None:
-    alarms, first, second = AlarmLog(), alarm("warning", "Cause.", "peer"), alarm("critical", "More.", "degraded")
+    alarms = AlarmLog()
+    first = alarm("warning", "Cause.", "peer")
+    second = alarm("critical", "More.", "degraded")
     for now in (5.0, 10.0, 15.0):
         alarms.look([second | {"cause": "peer"}, first], now)
     alarms.look([second], 40.0)

@@ -78,13 +78,13 @@ def test_stored_events_keep_their_keys_until_they_are_forgotten(world, monkeypat
         world.a.store.record("peer_lost", "warning", TEXT, [CAUSE])
     event = world.a.store.events(1)[0]
     assert (event["text"].key, event["evidence"][0].key) == (TEXT.key, CAUSE.key)
-    with world.a.store._session() as session:
+    with world.a.store.file.session() as session:
         assert session.connection().exec_driver_sql("SELECT count(*) FROM event_sentences").fetchone() == (2,)
 
 
 @pytest.mark.parametrize("damage", ["DROP TABLE event_sentences", "UPDATE event_sentences SET sentences = '{'"])
 def test_stored_events_stay_readable_without_their_keys(world, damage):
     world.a.store.record("peer_lost", "warning", TEXT)
-    with world.a.store._session() as session:
+    with world.a.store.file.session() as session:
         session.connection().exec_driver_sql(damage)
     assert world.a.store.events(1)[0]["text"] == TEXT

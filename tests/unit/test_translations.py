@@ -35,7 +35,8 @@ def placeholders(text):
 
 @pytest.mark.parametrize("language", TRANSLATED)
 def test_a_catalog_has_all_texts_and_no_others(language):
-    wanted, found = {forms[0] for forms in texts()}, messages(language).keys()
+    wanted = {forms[0] for forms in texts()}
+    found = messages(language).keys()
     assert not wanted - found, UPDATE
     assert not found - wanted, UPDATE
 
@@ -77,8 +78,11 @@ def test_templates_have_no_unmarked_words():
 def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
     why = Sentence("%(peer)s did not answer for %(seconds)s s", peer="5.2", seconds="1.5")
     text = Translator("de").gettext(joined([Sentence("Became passive: %(why)s", why=why), "1,200"]))
-    assert "5.2" in text and "1,5" in text and text.endswith(" 1.200")
-    assert "answer" not in text and "Became" not in text
+    assert "5.2" in text
+    assert "1,5" in text
+    assert text.endswith(" 1.200")
+    assert "answer" not in text
+    assert "Became" not in text
 
 
 @pytest.mark.parametrize(
@@ -93,4 +97,5 @@ def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
 def test_numbers_and_dates_are_written_as_the_reader_writes_them(language, number, date):
     written = Translator(language).format_time(datetime(2030, 3, 5, 23, 4, tzinfo=UTC))
     assert Translator(language).number(1234.5, 1) == number
-    assert written.startswith(date) and written.endswith("23:04 UTC")
+    assert written.startswith(date)
+    assert written.endswith("23:04 UTC")

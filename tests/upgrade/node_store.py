@@ -17,18 +17,19 @@ from unittest import mock
 
 from flask_hsmx_cluster import models
 from flask_hsmx_cluster.agent.store import store as store_store
-from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerInfo
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.renewal.guide import Before, Guide
-from flask_hsmx_cluster.settings.revisions import Heads, draft
+from flask_hsmx_cluster.settings.revisions import RevisionState, draft
 
 from .surface import KEY, OWN, PEER, WHEN, examples
 
 #: Of the machine on which it was written.
 BOOT = mock.patch.object(store_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
-MACHINE, MACS = "d" * 32, {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
+MACHINE = "d" * 32
+MACS = {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
 
 
 def fill(store: NodeStore) -> None:
@@ -39,9 +40,9 @@ def fill(store: NodeStore) -> None:
         draft(None, settings, author, "gateway", WHEN, KEY)
         for settings, author in zip(examples().values(), authors, strict=True)
     )
-    store.save_heads(Heads(first), [Key(6, b"6" * 32)])
-    store.save_heads(Heads(third, (first.digest,), second, first, second.digest), [KEY])
-    store.set_peer(PeerFacts(PEER, "gateway-b", "5.2.03", "0.1.0", 5, 80))
+    store.save_revision_state(RevisionState(first), [Key(6, b"6" * 32)])
+    store.save_revision_state(RevisionState(third, (first.digest,), second, first, second.digest), [KEY])
+    store.set_peer(PeerInfo(PEER, "gateway-b", "5.2.03", "0.1.0", 5, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"h" * 32, 1234.5, PEER))
     store.reserve_term(12)
@@ -59,7 +60,7 @@ def contents(store: NodeStore) -> dict[str, Any]:
         "node id": store.node_id,
         "keys": store.keys(),
         "retired keys": store.retired_keys(),
-        "heads": store.heads(),
+        "heads": store.revision_state(),
         "peer": store.peer(),
         "macs": store.peer_macs(),
         "pairing": store.pairing(),

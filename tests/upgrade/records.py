@@ -45,7 +45,7 @@ def read_history(archive: Archive) -> dict[str, Any]:
     """Return all that a gateway reads of its history."""
     return {
         "cluster": archive.recorded_cluster(),
-        "events": archive.bodies(archive.heads()),
+        "events": archive.bodies(archive.revision_state()),
         "samples": [sample for node in (OWN, PEER) for sample in archive.samples_after(node, 0, 10)],
         "edges": archive.edges(OWN),
         "graphs": archive.aggregated(AT, AT + 600, 300),

@@ -32,6 +32,7 @@ from flask_hsmx_cluster import HSMXCluster, models
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import Config, ConfigVars
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.decision.model import (
     ArbiterUse,
     Cause,
@@ -44,7 +45,6 @@ from flask_hsmx_cluster.decision.model import (
     Term,
 )
 from flask_hsmx_cluster.heartbeat import datagram
-from flask_hsmx_cluster.heartbeat.topology import Key
 from flask_hsmx_cluster.interfaces.config import NetworkInterface
 from flask_hsmx_cluster.networks.config import Alias, Network, Route
 from flask_hsmx_cluster.notify import webhook
@@ -54,7 +54,7 @@ from flask_hsmx_cluster.peer import pairing, rpc
 from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.replication import schema
 from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP
-from flask_hsmx_cluster.settings.revisions import Heads, Revision, offer
+from flask_hsmx_cluster.settings.revisions import Revision, RevisionState, offer
 from flask_hsmx_cluster.web import read_only
 from tests.web.fake_agent import FakeAgent, data_status
 
@@ -73,7 +73,8 @@ MODULES = (
 )
 #: Signs what the examples hold.
 KEY = Key(7, bytes(range(32)))
-OWN, PEER = "0a" * 16, "0b" * 16
+OWN = "0a" * 16
+PEER = "0b" * 16
 WHEN = "2030-05-06T07:08:09+00:00"
 Lines = Iterator[tuple[str, object]]
 
@@ -323,8 +324,8 @@ def _settings() -> Lines:
         yield f"settings {name} protocol", settings.protocol
         yield f"settings {name} signed", revision.to_dict()
         yield f"settings {name} digest", revision.digest
-        heads = Heads(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
-        offered = json.dumps(offer(heads).to_dict(), sort_keys=True)
+        revision_state = RevisionState(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
+        offered = json.dumps(offer(revision_state).to_dict(), sort_keys=True)
         yield f"settings {name} offer", hashlib.sha256(offered.encode()).hexdigest()
 
 
@@ -429,10 +430,8 @@ def _messages() -> Lines:
     secrets = iter((b"j" * 32, b"o" * 32))
     made = pairing.X25519PrivateKey.from_private_bytes
     with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: made(next(secrets)))):
-        joiner, offerer = (
-            pairing.Joiner(OWN, pairing.code_hash(code)),
-            pairing.Offerer(PEER, pairing.code_hash(code), 100.0),
-        )
+        joiner = pairing.Joiner(OWN, pairing.code_hash(code))
+        offerer = pairing.Offerer(PEER, pairing.code_hash(code), 100.0)
     hello = joiner.hello()
     found = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
     joiner.on_offer(found)

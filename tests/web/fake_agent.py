@@ -27,7 +27,8 @@ from flask_hsmx_cluster.settings import rules
 from ..unit.rehearsal.examples import RehearsalVerbs
 from .renewing import Renewing
 
-OWN_ID, PEER_ID = "a" * 32, "b" * 32
+OWN_ID = "a" * 32
+PEER_ID = "b" * 32
 CODE = "7KQM-2XWP-9RTC-4HVN"
 Json = dict[str, Any]
 FAILOVER: Json = {
@@ -85,8 +86,10 @@ class FakeAgent(RehearsalVerbs):
         self.revision = 0
         self.conflict: Json | None = None
         self.role = "standalone"
-        self.phase, self.taken_over_by = "leading", ""
-        self.since_s, self.why = 93784.2, "an operator requested a failover"
+        self.phase = "leading"
+        self.taken_over_by = ""
+        self.since_s = 93784.2
+        self.why = "an operator requested a failover"
         self.health: list[Json] = []
         self.readiness: Json | None = None
         self.peer: Json | None = None
@@ -127,13 +130,15 @@ class FakeAgent(RehearsalVerbs):
     def form(self, *, paired: bool = True) -> None:
         """Be in a cluster, active, with the other gateway unless ``paired`` is False."""
         self.settings = cluster_settings(paired)
-        self.revision, self.role = 1, "active"
+        self.revision = 1
+        self.role = "active"
         self.peer = peer_status() if paired else None
 
     # ---- verbs ----
 
     def verb_status(self) -> Json:
-        formed, held = self.settings is not None, self.role == "active"
+        formed = self.settings is not None
+        held = self.role == "active"
         vips = self.settings["virtual_ips"] if self.settings else []
         status = {
             "node": {
@@ -224,7 +229,8 @@ class FakeAgent(RehearsalVerbs):
 
     def _path(self, link: Json) -> Json:
         down = link["kind"] in self.paths_down
-        mine, other = link["ends"].get(OWN_ID), link["ends"].get(PEER_ID)
+        mine = link["ends"].get(OWN_ID)
+        other = link["ends"].get(PEER_ID)
         return {
             "name": link["kind"],
             "kind": link["kind"],
@@ -299,7 +305,9 @@ class FakeAgent(RehearsalVerbs):
         }
 
     def verb_history(self, span: str = "day", limit: int = 50, before: int | None = None) -> Json:
-        since, moved, until = "2030-05-05T08:00:00+00:00", FAILOVER["at"], "2030-05-06T08:00:00+00:00"
+        since = "2030-05-05T08:00:00+00:00"
+        moved = FAILOVER["at"]
+        until = "2030-05-06T08:00:00+00:00"
         lanes = [
             {
                 "node_id": node,
@@ -387,7 +395,8 @@ class FakeAgent(RehearsalVerbs):
         if base_revision != self.revision:
             raise RequestRefused(f"Revision {self.revision} is in force, not {base_revision}.", "Look at it first.")
         self._check(settings)
-        self.settings, self.revision = settings, self.revision + 1
+        self.settings = settings
+        self.revision = self.revision + 1
         return {"revision": self.revision, "delivered": self.delivered, "unprobed": self.unprobed}
 
     def verb_restore_revision(self, revision: int, **_how: Any) -> Json:
@@ -404,7 +413,9 @@ class FakeAgent(RehearsalVerbs):
         if self.settings is not None:
             raise RequestRefused("This gateway is in a cluster already.", "Leave it first.")
         self._check(settings)
-        self.settings, self.revision, self.role = {**settings, "cluster_id": "c" * 32}, 1, "active"
+        self.settings = {**settings, "cluster_id": "c" * 32}
+        self.revision = 1
+        self.role = "active"
         return {"code": CODE, "expires_in_s": 600, "revision": 1}
 
     def verb_pairing_code(self) -> Json:
@@ -432,7 +443,9 @@ class FakeAgent(RehearsalVerbs):
     def verb_take_over(self, by: str) -> Json:
         if self.phase != "holding":
             raise RequestRefused("This gateway does not wait for the other one.", "Nothing was changed.")
-        self.taken_over_by, self.role, self.phase = by, "active", "leading"
+        self.taken_over_by = by
+        self.role = "active"
+        self.phase = "leading"
         return {"by": by}
 
     def verb_restart(self, within_s: int = 15) -> Json:
@@ -574,7 +587,10 @@ class FakeAgent(RehearsalVerbs):
         return self.verified
 
     def verb_leave(self, force: bool = False) -> Json:
-        self.settings, self.peer, self.role, self.revision = None, None, "standalone", 0
+        self.settings = None
+        self.peer = None
+        self.role = "standalone"
+        self.revision = 0
         return {"left": True, "peer_informed": not force}
 
     def verb_failover(self, force: bool = False) -> Json:
@@ -621,7 +637,8 @@ class FakeAgent(RehearsalVerbs):
     def verb_resolve_conflict(self, keep: str) -> Json:
         assert self.conflict is not None
         self.settings = self.settings if keep == "mine" else self.conflict["settings"]
-        self.revision, self.conflict = self.revision + 1, None
+        self.revision = self.revision + 1
+        self.conflict = None
         return {"revision": self.revision}
 
     def verb_pair(self, message: str) -> Json:
@@ -641,7 +658,8 @@ class FakeAgent(RehearsalVerbs):
 
     def answer(self, line: bytes) -> Json:
         request = json.loads(line)
-        verb, arguments = request["verb"], request["arguments"]
+        verb = request["verb"]
+        arguments = request["arguments"]
         assert verb in VERBS
         self.calls.append((verb, copy.deepcopy(arguments)))
         try:

@@ -11,7 +11,8 @@ from flask_hsmx_cluster.renewal import manager as renewal_manager
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.guide import Before, GatewayFacts, Guide, Kind, checks, progress
 
-OWN, PEER = "a" * 32, "b" * 32
+OWN = "a" * 32
+PEER = "b" * 32
 
 
 def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.hotel.example",)) -> Certificate:
@@ -54,7 +55,8 @@ class Renewing:
         self.facts[node] = replace(now, boot=f"{now.boot}+", **(changes or {"certificate": certificate(77)}))
 
     def told(self, active: str | None, alone: bool) -> dict[str, Any]:
-        now, guide = time.time(), self.guide
+        now = time.time()
+        guide = self.guide
         known = {node: one for node, one in self.facts.items() if node == OWN or not alone}
         found = progress(guide, known, active, now) if guide else None
         passive = next((node for node in known if node != active), "")

@@ -45,7 +45,8 @@ def no_cluster(_agent: FakeAgent) -> None:
 def forming(agent: FakeAgent) -> None:
     agent.form(paired=False)
     agent.data = data_status(synchronous=False, follower=None)
-    agent.since_s, agent.why = 62.0, "it created the cluster"
+    agent.since_s = 62.0
+    agent.why = "it created the cluster"
     created, now = (_ago(seconds) for seconds in (62.0, 0))
     lane = {"node_id": OWN_ID, "name": "gateway-a", "periods": [{"since": created, "until": now, "state": "active"}]}
     _tell_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
@@ -53,14 +54,16 @@ def forming(agent: FakeAgent) -> None:
 
 def healthy(agent: FakeAgent) -> None:
     agent.form()
-    agent.data, agent.verified = data_status(), compared()
+    agent.data = data_status()
+    agent.verified = compared()
     agent.files = files(files_tree("synchronised"), role="active")
     _took_over(agent, 17_280.0, "an operator requested a failover")
 
 
 def dead(agent: FakeAgent) -> None:
     healthy(agent)
-    agent.peer, agent.paths_down = {**peer_status(), "role": "unknown"}, {"sync", "backup"}
+    agent.peer = {**peer_status(), "role": "unknown"}
+    agent.paths_down = {"sync", "backup"}
     agent.data = data_status(synchronous=False, degraded_since_s=754.0)
     agent.readiness = unready(proof("peer", "Heartbeats", "failed", "gateway-b is unreachable."))
     agent.alarms = [
@@ -78,8 +81,11 @@ def failed_over(agent: FakeAgent) -> None:
     """The former active gateway, a moment after its cable to the guests was pulled."""
     healthy(agent)
     fault = "no cable or carrier on lan0"
-    agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
-    agent.data, agent.files = following_status(), files(files_tree("synchronised"))
+    agent.role = "passive"
+    agent.phase = "following"
+    agent.peer = {**peer_status(), "role": "active"}
+    agent.data = following_status()
+    agent.files = files(files_tree("synchronised"))
     agent.health = [{"key": "no_carrier_0", "text": fault}]
     agent.readiness = unready(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
     agent.alarms = [
@@ -105,7 +111,8 @@ def quarantine(agent: FakeAgent) -> None:
 
 def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
     """Let the headline and the history tell of the same failover."""
-    agent.since_s, agent.why = since_s, why
+    agent.since_s = since_s
+    agent.why = why
     since, moved, until = (_ago(seconds) for seconds in (86_400, since_s, 0))
     other = agent.peer["role"] if agent.peer else "unknown"
     lanes = [

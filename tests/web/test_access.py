@@ -49,7 +49,8 @@ def test_viewers_change_nothing(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
-    assert "Fail over" not in page and "but not change them" in page
+    assert "Fail over" not in page
+    assert "but not change them" in page
     for method, path in rules(app):
         if method == "POST" and path.removeprefix(PREFIX) not in {*PUBLIC, "/api/preflight"}:
             assert client.post(path, json={}, headers={"X-HSMX-Cluster": "1"}).status_code == 403, path
@@ -162,7 +163,9 @@ def test_pages_stay_out_of_caches_and_frames(client: Any, formed: FakeAgent) -> 
 def test_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
     for path in ("/", "/events", "/coverage", "/failover", "/maintenance", "/leave"):
         page = client.get(PREFIX + path).text
-        assert " style=" not in page and "<style" not in page and " onclick=" not in page
+        assert " style=" not in page
+        assert "<style" not in page
+        assert " onclick=" not in page
         assert page.count("<script") == page.count('<script src="/') > 0
 
 

@@ -152,8 +152,10 @@ def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, kept_row(1), kept_row(2))
     formed.conflict_of[1] = conflict_of()
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
-    assert answer.status_code == 409 and answer.json["error"]["code"] == "conflict"
-    assert answer.json["error"]["present"]["minutes"] == "90" and answer.json["error"]["can_overwrite"]
+    assert answer.status_code == 409
+    assert answer.json["error"]["code"] == "conflict"
+    assert answer.json["error"]["present"]["minutes"] == "90"
+    assert answer.json["error"]["can_overwrite"]
     seen = answer.json["error"]["seen"]
     again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": seen}
     assert post(client, "data/quarantine/reapply", **again).json == {"made": True}
@@ -170,13 +172,15 @@ def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
 )
 def test_hostile_questions_about_the_data(client: Any, formed: FakeAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/data{path}")
-    assert answer.status_code == 409 and answer.json["error"]["message"]
+    assert answer.status_code == 409
+    assert answer.json["error"]["message"]
 
 
 def test_there_is_no_agent_to_ask_about_the_data(client: Any) -> None:
     for path in ("", "/quarantine", "/quarantine/1", "/quarantine/export", "/verify"):
         answer = client.get(f"{PREFIX}/api/data{path}")
-        assert answer.status_code == 503 and answer.json["error"]["code"] == "agent_unavailable"
+        assert answer.status_code == 503
+        assert answer.json["error"]["code"] == "agent_unavailable"
 
 
 @pytest.mark.parametrize("data", [b"{", b"[1]", b"\xff\xfe", b"[" * 30000, b'{"on": ' + b"1" * 70000 + b"}", b"null"])
@@ -189,24 +193,29 @@ def test_what_is_not_an_object(client: Any, formed: FakeAgent, data: bytes) -> N
 def test_agent_absent(client: Any) -> None:
     answer = client.get(f"{PREFIX}/api/status")
     assert answer.status_code == 503
-    assert answer.json["error"]["code"] == "agent_unavailable" and answer.json["error"]["remedy"]
+    assert answer.json["error"]["code"] == "agent_unavailable"
+    assert answer.json["error"]["remedy"]
 
 
 def test_status_json_is_the_status(client: Any, formed: FakeAgent) -> None:
     found = client.get(PREFIX + "/status.json").json
-    assert found["node"]["id"] == OWN_ID and "parts" not in found
+    assert found["node"]["id"] == OWN_ID
+    assert "parts" not in found
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
-    assert "gateway-a is active" in parts["headline"] and "<svg" in parts["diagram"]
+    assert "gateway-a is active" in parts["headline"]
+    assert "<svg" in parts["diagram"]
 
 
 def test_status_json_without_agent(client: Any) -> None:
     assert client.get(PREFIX + "/status.json").json["error"]["code"] == "agent_unavailable"
     answer = client.get(PREFIX + "/status.json?parts=1")
-    assert answer.status_code == 503 and "not running" in answer.json["parts"]["headline"]
+    assert answer.status_code == 503
+    assert "not running" in answer.json["parts"]["headline"]
 
 
 def test_a_body_that_is_too_long_is_refused_in_json(client: Any, formed: FakeAgent) -> None:
     client.application.config["MAX_CONTENT_LENGTH"] = 50
     for size, remedy in ((2**20, "Content-Length"), (50, "MAX_CONTENT_LENGTH")):
         answer = post(client, "aliases", lines="x" * size)
-        assert answer.status_code == 413 and remedy in answer.json["error"]["remedy"]
+        assert answer.status_code == 413
+        assert remedy in answer.json["error"]["remedy"]

@@ -35,13 +35,17 @@ def test_in_settings(client: Any, formed: FakeAgent, wrong: dict[str, Any], text
     for path in ("settings", "preflight", "create"):
         answer = post(client, path, settings=cluster_settings() | wrong)
         (finding,) = answer.json["error"]["findings"]
-        assert finding["text"].endswith(text) and finding["remedy"].endswith(remedy)
-        assert answer.status_code == 422 and "s3cret" not in answer.text and not formed.calls
+        assert finding["text"].endswith(text)
+        assert finding["remedy"].endswith(remedy)
+        assert answer.status_code == 422
+        assert "s3cret" not in answer.text
+        assert not formed.calls
 
 
 def test_in_the_ends_of_who_joins(client: Any, agent: FakeAgent) -> None:
     answer = post(client, "join", ends={"sync": {"adress": "192.168.254.2/30"}})
-    assert answer.status_code == 422 and "'adress' in ends.sync" in answer.text
+    assert answer.status_code == 422
+    assert "'adress' in ends.sync" in answer.text
 
 
 def test_all_that_is_shown_can_be_sent_back() -> None:

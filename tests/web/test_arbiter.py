@@ -42,7 +42,8 @@ def test_one_line_says_how_it_is(
     page = client.get(f"{PREFIX}/").text
     assert f'aria-hidden="true">{sign}</span> <strong>Arbiter:</strong>' in page
     assert text.replace("<b>", "&lt;b&gt;") in page
-    answers, granted = int(formed.arbiter["answers"]), int(formed.arbiter["word"] == "granted")
+    answers = int(formed.arbiter["answers"])
+    granted = int(formed.arbiter["word"] == "granted")
     metrics = client.get(f"{PREFIX}/metrics").text.splitlines()
     assert f"hsmx_cluster_arbiter_answers {answers}" in metrics
     assert f"hsmx_cluster_arbiter_granted {granted}" in metrics

@@ -36,8 +36,11 @@ def shown(client: Any, path: str, code: int = 200) -> str:
 def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, kept: FakeAgent) -> None:
     assert "There is no archived data on gateway-a." in shown(client, PAGE)
     page = shown(client, f"{PAGE}?node={PEER_ID}")
-    assert "Archived on 6 May 2030" in page and "2 tables, about 52 rows, 24 kB" in page and "current cluster" in page
-    assert "Date unknown" in page and "and 58 more" in page
+    assert "Archived on 6 May 2030" in page
+    assert "2 tables, about 52 rows, 24 kB" in page
+    assert "current cluster" in page
+    assert "Date unknown" in page
+    assert "and 58 more" in page
     assert """sudo -u postgres psql 'hsmx' -c 'TABLE "hsmx_cluster_aside"."public.voucher"'""" in page
     assert "pg_dump --schema='hsmx_cluster_aside_20290102030405' 'hsmx' > aside.sql" in page
     assert 'href="/network/cluster/aside"' in shown(client, f"{PREFIX}/quarantine?node={PEER_ID}")
@@ -46,11 +49,15 @@ def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, 
 def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgent) -> None:
     name = f"hsmx_cluster_aside{FORMER}"
     page = shown(client, f"{PAGE}/delete?node={PEER_ID}&name={name}")
-    assert "cannot be undone" in page and "60 tables" in page and "on gateway-b" in page
+    assert "cannot be undone" in page
+    assert "60 tables" in page
+    assert "on gateway-b" in page
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name})
-    assert "Tick this" in answer.text and len(kept.aside[PEER_ID]) == 2
+    assert "Tick this" in answer.text
+    assert len(kept.aside[PEER_ID]) == 2
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})
-    assert answer.status_code == 303 and [one["name"] for one in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
+    assert answer.status_code == 303
+    assert [one["name"] for one in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
     assert "Deleted: 60 tables" in shown(client, answer.location)
     for other in (name, "public", "x" * 5000, ""):
         assert "no archived data with that name" in shown(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
@@ -65,7 +72,8 @@ def test_a_gateway_that_is_away_and_data_that_is_not_shared(client: Any, kept: F
 def test_nothing_is_deleted_without_permission_or_token(make_app: Any, kept: FakeAgent) -> None:
     form = {"node": PEER_ID, "name": "hsmx_cluster_aside", "sure": "y"}
     answer = make_app().test_client().post(f"{PAGE}/delete", data=form)
-    assert answer.status_code == 409 and "Nothing was done" in answer.text
+    assert answer.status_code == 409
+    assert "Nothing was done" in answer.text
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     assert "Delete" not in shown(client, f"{PAGE}?node={PEER_ID}")
@@ -78,7 +86,8 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
     name = """x'; rm -rf / #"<b>\u202e"""
     kept.aside[PEER_ID] = [put_aside(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
     answer = client.get(f"{PAGE}?node={PEER_ID}")
-    assert "<b>" not in answer.text and "\u202e" not in answer.text
+    assert "<b>" not in answer.text
+    assert "\u202e" not in answer.text
     command = words.look_command(name, "hsmx_cluster_aside", name)
     assert shlex.split(command) == [
         "sudo",
@@ -95,9 +104,12 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
 def test_from_the_command_line_and_by_rest(run: Any, client: Any, kept: FakeAgent) -> None:
     assert "There is no archived data." in run("database", "aside").output
     found = run("database", "aside", "--on", "gateway-b").output
-    assert "hsmx_cluster_aside: Archived on 6 May 2030" in found and "psql 'hsmx'" in found and "pg_dump" in found
+    assert "hsmx_cluster_aside: Archived on 6 May 2030" in found
+    assert "psql 'hsmx'" in found
+    assert "pg_dump" in found
     order = ("database", "aside", "--on", "gateway-b", "--delete", "hsmx_cluster_aside")
-    assert "Delete 2 tables" in run(*order, code=1).stderr and len(kept.aside[PEER_ID]) == 2
+    assert "Delete 2 tables" in run(*order, code=1).stderr
+    assert len(kept.aside[PEER_ID]) == 2
     assert "Deleted: 2 tables" in run(*order, "--yes").output
     assert "no archived data with that name" in run(*order, "--yes", code=1).stderr
     path = PREFIX + "/api/data/aside"

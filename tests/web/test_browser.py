@@ -95,7 +95,8 @@ def test_a_failover_is_confirmed_although_its_answer_is_lost(page: Any, formed: 
 
 def test_the_first_copy_can_be_watched(page: Any, formed: FakeAgent) -> None:
     step = "Copying the other gateway's data"
-    formed.role, formed.peer = "passive", {**peer_status(), "role": "active"}
+    formed.role = "passive"
+    formed.peer = {**peer_status(), "role": "active"}
     formed.data = following_status(step=step, done=10, total=5000, copying=True, under_way=True)
     page.goto(PREFIX + "/")
     bar = page.get_by_role("progressbar", name="Initial copy")
@@ -119,7 +120,8 @@ def test_a_dialog_says_what_will_happen(page: Any, formed: FakeAgent) -> None:
     dialog = page.get_by_role("dialog")
     assert "gateway-b takes over 10.0.0.100" in dialog.inner_text()
     dialog.get_by_role("link", name="Cancel").click()
-    assert not dialog.is_visible() and "failover" not in dict(formed.calls)
+    assert not dialog.is_visible()
+    assert "failover" not in dict(formed.calls)
     page.get_by_role("link", name="Fail over …").click()
     dialog.get_by_role("button", name="Fail over").click()
     page.get_by_text("gateway-b is active now.").wait_for()
@@ -276,7 +278,8 @@ def test_aliases_are_pasted_found_and_removed(page: Any, formed: FakeAgent) -> N
     page.get_by_label("Remove 10.50.0.151/32").check()
     page.get_by_role("button", name="Remove selected").click()
     page.get_by_text("199 IP aliases").wait_for()
-    assert formed.settings is not None and len(formed.settings["aliases"]) == 199
+    assert formed.settings is not None
+    assert len(formed.settings["aliases"]) == 199
 
 
 def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any, formed: FakeAgent) -> None:

@@ -73,7 +73,8 @@ def test_a_comparison_is_followed_to_its_end(page: Any, formed: FakeAgent) -> No
 def test_all_rows_of_a_page_are_ticked_at_once(page: Any, formed: FakeAgent) -> None:  # noqa: F811
     scene(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
-    everything, boxes = page.get_by_label("Select all on this page"), page.locator("input[name=id]")
+    everything = page.get_by_label("Select all on this page")
+    boxes = page.locator("input[name=id]")
     everything.check()
     assert [box.is_checked() for box in boxes.all()] == [True, True]
     boxes.first.uncheck()

@@ -83,7 +83,8 @@ def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
         "4",
     )
     assert result.exit_code == 0, result.output
-    assert CODE in result.stdout and "flask cluster join 192.168.254.1" in result.stdout
+    assert CODE in result.stdout
+    assert "flask cluster join 192.168.254.1" in result.stdout
     settings = agent.calls[-1][1]["settings"]
     assert settings["virtual_ips"][1] == {
         "address": "2001:db8::5/64",
@@ -107,14 +108,17 @@ def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
 )
 def test_create_with_a_wrong_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
     result = run(app, "create", "--virtual-ip", virtual_ip, "--sync", "192.168.254.1/30@sync0")
-    assert result.exit_code == 2 and message in result.stderr
+    assert result.exit_code == 2
+    assert message in result.stderr
     assert agent.calls == []
 
 
 def test_findings_go_to_stderr(app: Flask, agent: FakeAgent) -> None:
     result = run(app, *CREATE, "--heartbeat-ms", "2000")
-    assert result.exit_code == 1 and result.stdout == ""
-    assert "Make the lease longer" in result.stderr and "[advanced.lease_s]" in result.stderr
+    assert result.exit_code == 1
+    assert result.stdout == ""
+    assert "Make the lease longer" in result.stderr
+    assert "[advanced.lease_s]" in result.stderr
     assert agent.settings is None
 
 
@@ -133,7 +137,8 @@ def test_join(app: Flask, agent: FakeAgent) -> None:
 
     with joined.connected_to(listener):
         found = answer(app, "join", "192.168.254.2:8080", CODE, "--sync", "192.168.254.1/30@sync0")
-    assert found["peer"] == "gateway-b" and heard == ["gateway-b"]
+    assert found["peer"] == "gateway-b"
+    assert heard == ["gateway-b"]
     assert agent.calls[-1][1] == {
         "address": "192.168.254.2:8080",
         "code": CODE,
@@ -145,7 +150,9 @@ def test_a_join_whose_data_does_not_follow_yet_says_so(app: Flask, agent: FakeAg
     agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
     arguments = ["join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     result = run(app, *arguments)
-    assert result.exit_code == 0 and "has joined" in result.output and "no certificate" in result.stderr
+    assert result.exit_code == 0
+    assert "has joined" in result.output
+    assert "no certificate" in result.stderr
     assert [one["key"] for one in answer(app, *arguments)["findings"]] == ["not_following"]
 
 
@@ -199,7 +206,8 @@ def test_status_of_the_data(app: Flask, formed: FakeAgent) -> None:
         "Data           ✓ Every write is confirmed by both gateways.\n                 WAL kept for gateway-b: 16 MB\n"
     )
     for text, lines in ((run(app, "status").stdout, row), (run(app, "database", "status").stdout, said)):
-        assert lines in text and "Database: 35 MB, PostgreSQL 15.10" in text
+        assert lines in text
+        assert "Database: 35 MB, PostgreSQL 15.10" in text
     assert "Files are not replicated" in run(app, "status").stdout
     assert answer(app, "database", "status") == formed.verb_status()["data"]
 
@@ -240,9 +248,11 @@ def test_an_agent_that_runs_and_cannot_be_reached_is_not_to_be_started(
     made.return_value.__enter__.return_value.connect.side_effect = PermissionError(13, "Permission denied")
     monkeypatch.setattr("flask_hsmx_cluster.control.socket.socket", made)
     said = run(app, "status").stderr
-    assert "restart the web app" in said and "systemctl start" not in said
+    assert "restart the web app" in said
+    assert "systemctl start" not in said
     page = app.test_client().get(PREFIX + "/").text
-    assert "restart the web app" in page and "not running" not in page
+    assert "restart the web app" in page
+    assert "not running" not in page
 
 
 def test_failover(app: Flask, formed: FakeAgent) -> None:
@@ -265,12 +275,14 @@ def test_a_conflict_of_settings_is_shown_and_ended(app: Flask, formed: FakeAgent
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     said = run(app, "settings").stdout
-    assert "flask cluster settings --keep mine" in said and "Heartbeat interval: 100 ms here, 250 ms there" in said
+    assert "flask cluster settings --keep mine" in said
+    assert "Heartbeat interval: 100 ms here, 250 ms there" in said
     assert said.count(" there") == 1, "what is alike is not compared"
     assert run(app, "settings", "--keep", "both").exit_code == 2
     assert run(app, "settings", "--keep", "mine", "--set", "lease_s=3").exit_code == 2
     assert "revision 2 is in force." in run(app, "settings", "--keep", "theirs").stdout
-    assert formed.settings == theirs and "--keep" not in run(app, "settings").stdout
+    assert formed.settings == theirs
+    assert "--keep" not in run(app, "settings").stdout
 
 
 def test_events(app: Flask, formed: FakeAgent) -> None:
@@ -282,13 +294,16 @@ def test_preflight(app: Flask, agent: FakeAgent) -> None:
     assert answer(app, "preflight")["findings"] == []
     agent.findings = [Finding("clock", "The clocks differ.", "Set them.")]
     result = run(app, "preflight")
-    assert result.exit_code == 1 and "✕ The clocks differ." in result.stdout and "Set them." in result.stdout
+    assert result.exit_code == 1
+    assert "✕ The clocks differ." in result.stdout
+    assert "Set them." in result.stdout
 
 
 def test_settings(app: Flask, formed: FakeAgent) -> None:
     assert answer(app, "settings") == formed.verb_settings()
     text = run(app, "settings").stdout
-    assert "10.0.0.100/24 on lan0" in text and "Sync link, gateway-b" in text
+    assert "10.0.0.100/24 on lan0" in text
+    assert "Sync link, gateway-b" in text
 
 
 def test_edits(app: Flask, formed: FakeAgent) -> None:
@@ -307,7 +322,8 @@ def test_edits(app: Flask, formed: FakeAgent) -> None:
     assert found == {"revision": 2, "delivered": True, "unprobed": 0}
     saved = formed.settings
     assert saved is not None
-    assert saved["advanced"]["heartbeat_ms"] == 200 and saved["advanced"]["stale_wait_s"] is None
+    assert saved["advanced"]["heartbeat_ms"] == 200
+    assert saved["advanced"]["stale_wait_s"] is None
     assert saved["advanced"]["references"] == ["10.0.0.254", "10.0.0.253"]
     assert len(saved["virtual_ips"]) == 2
     assert {link["kind"]: link["ends"] for link in saved["links"]}["service"] == {
@@ -333,7 +349,8 @@ def test_edits(app: Flask, formed: FakeAgent) -> None:
 )
 def test_wrong_edits(app: Flask, formed: FakeAgent, edit: str) -> None:
     result = run(app, "settings", "--set", edit)
-    assert result.exit_code == 1 and "Error:" in result.stderr
+    assert result.exit_code == 1
+    assert "Error:" in result.stderr
     assert formed.revision == 1
 
 
@@ -375,14 +392,16 @@ def test_quarantine_lists_what_waits_and_where_else(app: Flask, formed: FakeAgen
     assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
     text = run(app, "database", "quarantine", "--on", "gateway-b").stdout
-    assert "1: voucher 8841 created 11:02:13 on gateway-b" in text and "2 changes are in quarantine." in text
+    assert "1: voucher 8841 created 11:02:13 on gateway-b" in text
+    assert "2 changes are in quarantine." in text
     assert answer(app, "database", "quarantine", "--on", "gateway-b")["total"] == 2
     row = run(app, "database", "quarantine", "--on", "gateway-b", "--row", "1").stdout
     assert "minutes: before – | after 60" in row
     exported = run(app, "database", "quarantine", "--on", "gateway-b", "--export", "json").stdout
     assert [row["id"] for row in json.loads(exported)] == [1, 2]
     wrong = run(app, "database", "quarantine", "--on", "gateway-z")
-    assert wrong.exit_code == 1 and "No gateway is called gateway-z" in wrong.stderr
+    assert wrong.exit_code == 1
+    assert "No gateway is called gateway-z" in wrong.stderr
 
 
 def test_a_guests_text_does_not_act_on_the_terminal(app: Flask, formed: FakeAgent) -> None:
@@ -401,7 +420,8 @@ def test_a_guests_text_does_not_act_on_the_terminal(app: Flask, formed: FakeAgen
     ):
         result = run(app, "database", *arguments)
         assert r"\u001b]0;owned" in result.output
-        assert not {"\x1b", "\x07", "\x9b", "\u202e"} & set(result.output) and "\nroom" not in result.output
+        assert not {"\x1b", "\x07", "\x9b", "\u202e"} & set(result.output)
+        assert "\nroom" not in result.output
         if "--json" in arguments:
             json.loads(result.stdout)
 
@@ -410,7 +430,8 @@ def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None
     formed.keep(OWN_ID, kept_row(1))
     formed.conflict_of[1] = conflict_of(seen="")
     result = run(app, "database", "reapply", "1")
-    assert result.exit_code == 1 and "≠ minutes: quarantined 60 | current 90" in result.stderr
+    assert result.exit_code == 1
+    assert "≠ minutes: quarantined 60 | current 90" in result.stderr
     result = run(app, "database", "reapply", "1", "--json")
     assert json.loads(result.stdout)["error"]["present"]["minutes"] == "90"
     assert answer(app, "database", "reapply", "1", "--overwrite") == {"made": True}
@@ -422,17 +443,21 @@ def test_verify_tells_its_progress(app: Flask, formed: FakeAgent, monkeypatch: p
     monkeypatch.setattr(formed, "verb_verify", comparing)
     formed.verified = compared("public.voucher")
     result = run(app, "verify")
-    assert result.exit_code == 1 and "Table 3 of 4, public.voucher" in result.stderr
-    assert "≠ public.voucher: 120000 8841; 8847" in result.stdout and "hsmx_cluster." not in result.stdout
+    assert result.exit_code == 1
+    assert "Table 3 of 4, public.voucher" in result.stderr
+    assert "≠ public.voucher: 120000 8841; 8847" in result.stdout
+    assert "hsmx_cluster." not in result.stdout
 
 
 def test_replace(app: Flask, formed: FakeAgent) -> None:
     refused = run(app, "replace")
-    assert refused.exit_code == 1 and "is not dead" in refused.stderr
+    assert refused.exit_code == 1
+    assert "is not dead" in refused.stderr
     assert formed.peer is not None
     formed.peer["role"] = "unknown"
     text = run(app, "replace").stdout
-    assert "gateway-b was removed" in text and CODE in text
+    assert "gateway-b was removed" in text
+    assert CODE in text
 
 
 # ---- signals ----
@@ -448,7 +473,8 @@ def test_watch_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) 
         assert run(app, "watch", "--once").stdout.strip() == "120", "what happened before is no news"
         assert seen == []
         result = run(app, "watch", "--once", "--after", "5")
-    assert [number for _kind, number in seen] == list(range(6, 121)) and "120" in result.stdout.splitlines()[-1]
+    assert [number for _kind, number in seen] == list(range(6, 121))
+    assert "120" in result.stdout.splitlines()[-1]
     assert "Alarm: no heartbeats (Sync link): Event 118" in result.stdout
 
 

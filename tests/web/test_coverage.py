@@ -80,7 +80,8 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
         "its columns are not listed",
     ):
         assert words in text
-    assert "not PostgreSQL" not in text and "secret" not in text
+    assert "not PostgreSQL" not in text
+    assert "secret" not in text
 
 
 def test_the_agent_tells_the_matched_and_the_kept_tables(make_app: Any, agent: FakeAgent, metadata: MetaData) -> None:
@@ -104,7 +105,8 @@ def test_the_configuration_chooses_the_reading_of_the_interfaces(make_app: Any, 
     assert "kind &lt;&gt; &#39;lan&#39;" in app.test_client().get(PREFIX + "/coverage").text
     with app.app_context():
         found = Scope.from_json(agent_config().scope).find("public", "interface")
-    assert found is not None and found.rows == "kind <> 'lan'"
+    assert found is not None
+    assert found.rows == "kind <> 'lan'"
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_LOCAL_INTERFACES"):
         make_app(HSMX_CLUSTER_LOCAL_INTERFACES="both")
 
@@ -152,9 +154,11 @@ def test_a_declaration_that_cannot_work_is_told(make_app: Any, metadata: MetaDat
     app = make_app(**options(metadata))
     answer = app.test_client().get(PREFIX + "/coverage")
     assert answer.status_code == 500
-    assert "public.heap" in answer.text and "primary key" in answer.text
+    assert "public.heap" in answer.text
+    assert "primary key" in answer.text
     failed = run(app)
-    assert failed.exit_code == 1 and "public.heap" in failed.stderr
+    assert failed.exit_code == 1
+    assert "public.heap" in failed.stderr
     with app.app_context(), pytest.raises(ConfigError, match=r"public\.heap"):
         agent_config()
 

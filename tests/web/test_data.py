@@ -126,7 +126,8 @@ def plain(html: str) -> str:
 
 
 def scene(agent: FakeAgent, role: str, data: Any) -> None:
-    agent.role, agent.data = role, data
+    agent.role = role
+    agent.data = data
     if role == "passive":
         agent.peer = {**peer_status(), "role": "active"}
 
@@ -136,7 +137,9 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, formed: FakeAgent, st
     role, data, kind, text = STATES[state]
     scene(formed, role, data)
     part = shown(client)
-    assert text in part and f"hsmx-message hsmx-{kind}" in part and f">{SIGNS[kind]}</span>" in part
+    assert text in part
+    assert f"hsmx-message hsmx-{kind}" in part
+    assert f">{SIGNS[kind]}</span>" in part
     assert text in plain(client.get(PREFIX + "/").text)
     if kind == "bad":
         assert describe(formed.verb_status()).remedy in part  # type: ignore[union-attr]
@@ -147,10 +150,13 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, formed: FakeAgent, st
 def test_no_section_where_nothing_is_shared(client: Any, formed: FakeAgent) -> None:
     assert shown(client).strip() == ""
     page = client.get(PREFIX + "/").text
-    assert 'id="hsmx-data"' not in page and "Only the addresses are shared" in page
+    assert 'id="hsmx-data"' not in page
+    assert "Only the addresses are shared" in page
     formed.data = data_status()
     page = client.get(PREFIX + "/").text
-    assert 'id="hsmx-data"' in page and "Only the addresses" not in page and "Files are not replicated" in page
+    assert 'id="hsmx-data"' in page
+    assert "Only the addresses" not in page
+    assert "Files are not replicated" in page
 
 
 def test_a_gateway_without_another_one_is_not_said_to_be_degraded(client: Any, formed: FakeAgent) -> None:
@@ -185,7 +191,8 @@ def test_progress_is_what_was_told(
 
 def test_a_reason_that_has_a_remedy_is_shown_with_it(client: Any, formed: FakeAgent) -> None:
     scene(formed, "passive", following_status(error="No column colour.", remedy="Migrate gateway-a.", step=""))
-    assert "No column colour." in shown(client) and "Migrate gateway-a." in shown(client)
+    assert "No column colour." in shown(client)
+    assert "Migrate gateway-a." in shown(client)
     assert "check PostgreSQL on both" not in shown(client)
 
 
@@ -212,7 +219,9 @@ def test_data_that_may_be_older_is_said_to_be(client: Any, formed: FakeAgent, ro
     formed.role = role
     formed.data = data_status(synchronous=False, stale=stale)
     part = shown(client)
-    assert text in part and "hsmx-bad" in part and describe(formed.verb_status()).remedy  # type: ignore[union-attr]
+    assert text in part
+    assert "hsmx-bad" in part
+    assert describe(formed.verb_status()).remedy
 
 
 def test_wal_kept_for_the_other_gateway(client: Any, formed: FakeAgent) -> None:

@@ -130,7 +130,8 @@ def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
         cluster.hook("sometimes")(prepare)  # type: ignore[arg-type]
     with app.app_context():
         stated = ServicesConfig.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
-    assert [one.unit for one in stated.services] == ["kea.service"] and stated.runner == ("/bin/flask", "hooks")
+    assert [one.unit for one in stated.services] == ["kea.service"]
+    assert stated.runner == ("/bin/flask", "hooks")
     assert [(one.name, one.step, one.order, one.number) for one in stated.hooks] == [
         ("x", "after_active", 0, -1),
         ("prepare", "before_active", 3, 0),
@@ -276,7 +277,9 @@ def test_base_template_of_the_host(tmp_path: Path, make_app: Any, formed: FakeAg
     app.template_folder = str(templates)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
-    assert "<nav>Firmware</nav>" in page and "cluster.css" in page and "gateway-a is active" in page
+    assert "<nav>Firmware</nav>" in page
+    assert "cluster.css" in page
+    assert "gateway-a is active" in page
     assert client.get(PREFIX + "/events").text == "our own list"
 
 

@@ -38,7 +38,9 @@ STATES: dict[str, tuple[Json, str, str]] = {
 def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: FakeAgent, state: str) -> None:
     formed.files, kind, text = STATES[state]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"]
-    assert text in unescape(part) and f"hsmx-message hsmx-{kind}" in part and "<broke>" not in part
+    assert text in unescape(part)
+    assert f"hsmx-message hsmx-{kind}" in part
+    assert "<broke>" not in part
     said = app.test_cli_runner().invoke(args=["cluster", "files", "status"])
     assert said.exit_code == 0 and text in said.output, said.output
 
@@ -63,17 +65,20 @@ def test_what_is_not_replicated_is_said_and_nothing_else(
     formed.data = data_status() if database else None
     formed.files = files(tree("synchronised")) if trees else None
     for text in (client.get(PREFIX + "/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output):
-        assert said in text and ("not replicated" in text) == bool(said)
+        assert said in text
+        assert ("not replicated" in text) == bool(said)
 
 
 def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Flask, formed: FakeAgent) -> None:
     formed.files = ASKS
     page = client.get(PREFIX + "/files").text
-    assert "a&lt;b&gt;.html" in page and "Approve deletion" in page
+    assert "a&lt;b&gt;.html" in page
+    assert "Approve deletion" in page
     token = re.search(r'name="csrf_token"[^>]*value="([^"]+)"', page)
     data = {"csrf_token": token[1]} if token else {}
     done = client.post(PREFIX + "/files/portal/allow", data=data, follow_redirects=True)
-    assert done.status_code == 200 and ("files_allow", {"tree": "portal"}) in formed.calls
+    assert done.status_code == 200
+    assert ("files_allow", {"tree": "portal"}) in formed.calls
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
     assert ("files_sync", {}) in formed.calls
     said = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])

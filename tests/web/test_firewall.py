@@ -38,18 +38,23 @@ def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, 
         "ip saddr 192.168.254.2 tcp dport 22 accept",
     ):
         assert shown in text, shown
-    assert "873" not in text and '<form method="get"' not in text
+    assert "873" not in text
+    assert '<form method="get"' not in text
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
 
 
 def test_a_mixed_pair_is_told_why_there_are_two(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware = "5.2.02"
     text = client.get(PAGE).text
-    assert "873/tcp" in text and "22/tcp" in text and "other gateway 5.2.02" in text and "Keep both open" in text
+    assert "873/tcp" in text
+    assert "22/tcp" in text
+    assert "other gateway 5.2.02" in text
+    assert "Keep both open" in text
 
 
 def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.peer_firmware, formed.file_ports = "5.2.02", {"ssh": 2222, "rsync": 8730}
+    formed.peer_firmware = "5.2.02"
+    formed.file_ports = {"ssh": 2222, "rsync": 8730}
     text = client.get(PAGE).text
     assert "TCP port 8730 before firmware 5.2.03, and TCP port 2222 from then on" in text
     rows = re.findall(r"(\d+)/tcp</span></th><td[^>]*><code>[^<]*</code></td><td[^>]*>(Files[^<]*)<", text)
@@ -59,9 +64,11 @@ def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeA
 def test_before_there_is_a_cluster_the_addresses_are_asked_for(client: FlaskClient, agent: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
     text = client.get(PAGE).text
-    assert "Addresses of the other gateway" in text and "/tcp" not in text
+    assert "Addresses of the other gateway" in text
+    assert "/tcp" not in text
     text = client.get(f"{PAGE}?peer=10.99.0.2%20fd00::2").text
-    assert "ip6tables -I INPUT -s fd00::2/128 -p tcp --dport 22" in text and 'value="10.99.0.2 fd00::2"' in text
+    assert "ip6tables -I INPUT -s fd00::2/128 -p tcp --dport 22" in text
+    assert 'value="10.99.0.2 fd00::2"' in text
     assert agent.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
 
 
@@ -69,7 +76,9 @@ def test_what_lets_in_more_is_said(client: FlaskClient, formed: FakeAgent) -> No
     formed.findings = [Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False)]
     formed.firewall_closes = False
     text = client.get(PAGE).text
-    assert "5432/tcp &lt;is&gt; open." in text and "Name one." in text and "blocks nothing" in text
+    assert "5432/tcp &lt;is&gt; open." in text
+    assert "Name one." in text
+    assert "blocks nothing" in text
     formed.firewall_closes = None
     assert "could not be read" in client.get(PAGE).text
 
@@ -89,20 +98,26 @@ def test_who_may_not_look_sees_nothing(make_app: Callable[..., Flask], formed: F
 
 def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     code, text = run(app, "rules")
-    assert code == 0 and "22/tcp  192.168.254.2" in text and "Both gateways use the same ports" in text
+    assert code == 0
+    assert "22/tcp  192.168.254.2" in text
+    assert "Both gateways use the same ports" in text
     assert run(app, "rules", "--format", "nft")[1].startswith("# Rules for the other gateway, for `nft -f`")
     assert "iptables -I INPUT" in run(app, "rules", "--format", "iptables")[1]
     assert len(json.loads(run(app, "rules", "--json")[1])["rules"]) == 8
     assert run(app, "check") == (0, "No rule allows more than single addresses.\n")
     formed.findings = [Finding("firewall_range", "It is open.", "Name one.", blocking=False)]
     code, text = run(app, "check")
-    assert code == 1 and "It is open." in text and "Name one." in text
+    assert code == 1
+    assert "It is open." in text
+    assert "Name one." in text
 
 
 def test_the_command_line_before_there_is_a_cluster(app: Flask, agent: FakeAgent) -> None:
     assert run(app, "rules")[0] == 1
     code, text = run(app, "rules", "--peer", "10.99.0.2")
-    assert code == 0 and "10.99.0.2" in text and "firmware 5.2.03 on both" in text
+    assert code == 0
+    assert "10.99.0.2" in text
+    assert "firmware 5.2.03 on both" in text
 
 
 def with_host_rules(make_app: Callable[..., Flask], *rules: Any) -> Flask:
@@ -122,6 +137,9 @@ def test_the_hosts_own_rules_are_checked(make_app: Callable[..., Flask], formed:
     assert run(app, "check")[0] == 0
     app = with_host_rules(make_app, narrow, portal, {**narrow, "source": "192.168.254.0/24", "note": "cluster"})
     code, text = run(app, "check")
-    assert code == 1 and "192.168.254.0/24" in text and "rule 3 (“cluster”)" in text
+    assert code == 1
+    assert "192.168.254.0/24" in text
+    assert "rule 3 (“cluster”)" in text
     code, text = run(with_host_rules(make_app, {"port": "many"}), "check")
-    assert code == 1 and "Rule 1 of the firewall cannot be read" in text
+    assert code == 1
+    assert "Rule 1 of the firewall cannot be read" in text

@@ -235,7 +235,9 @@ def test_what_the_firmware_shares(firmware: Flask) -> None:
 
 def test_the_page_of_what_is_shared_wears_the_firmwares_layout(viewer: FlaskClient) -> None:
     text = viewer.get("/network/cluster/coverage").text
-    assert "Foyer" in text and "public.voucher" in text and "The database is not PostgreSQL" in text
+    assert "Foyer" in text
+    assert "public.voucher" in text
+    assert "The database is not PostgreSQL" in text
     assert not re.search(r"<script(?![^>]*\ssrc=)|\son\w+=|\sstyle=|<style", text)
 
 
@@ -254,7 +256,8 @@ def test_what_the_cluster_settings_state_is_changed_there_only(admin: FlaskClien
     stated = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}
     network.write_whole(tmp_path / "cluster" / network.STATED_FILE, stated)
     text = admin.get("/network/settings").text
-    assert 'Set on <a href="/network/cluster/#hsmx-interfaces">' in text and ">10.0.0.3/24</textarea>" in text
+    assert 'Set on <a href="/network/cluster/#hsmx-interfaces">' in text
+    assert ">10.0.0.3/24</textarea>" in text
     admin.post("/network/settings", data={"addresses-lan0": "10.66.0.5/24", "addresses-sync0": "10.99.0.2/24"})
     assert json.loads((tmp_path / "network.json").read_text())["ports"] == {
         "lan0": ["10.0.0.3/24"],
@@ -325,7 +328,9 @@ def test_a_write_on_the_passive_gateway_is_explained(admin: FlaskClient, monkeyp
 
     monkeypatch.setattr(db.session, "commit", refuse)
     answer = admin.post("/vouchers", data={"count": 3, "hours": 24, "devices": 1})
-    assert answer.status_code == 409 and "This was not saved" in answer.text and "Foyer" in answer.text
+    assert answer.status_code == 409
+    assert "This was not saved" in answer.text
+    assert "Foyer" in answer.text
     assert answer.text.count("<h1>") == 1
     monkeypatch.undo()
     assert admin.get("/vouchers").status_code == 200
@@ -334,8 +339,10 @@ def test_a_write_on_the_passive_gateway_is_explained(admin: FlaskClient, monkeyp
 def test_an_address_of_the_plan_is_changed_and_a_wrong_one_is_not(admin: FlaskClient, viewer: FlaskClient) -> None:
     page = "/network/interfaces/wan/1"
     answer = admin.post(page, data={"address": "198.51.100.7", "note": "x"})
-    assert answer.status_code == 200 and "add the prefix length" in answer.text
+    assert answer.status_code == 200
+    assert "add the prefix length" in answer.text
     admin.post(page, data={"address": "198.51.100.7/24", "note": "moved"})
-    assert "198.51.100.7/24" in admin.get("/network/interfaces").text and "moved" in viewer.get(page).text
+    assert "198.51.100.7/24" in admin.get("/network/interfaces").text
+    assert "moved" in viewer.get(page).text
     assert viewer.post(page, data={"address": "198.51.100.8/24", "note": ""}).status_code == 403
     assert admin.get("/network/interfaces/wan/99").status_code == 404

@@ -42,15 +42,19 @@ def test_a_certificate_is_made_and_waits_for_the_reboot(client: FlaskClient, tmp
     assert "HTTPS does not run" in client.get(PAGE).text
     answer = client.post(f"{PAGE}/make", data={"name": "wifi.example", "days": 30}, follow_redirects=True)
     made = https.shown(tmp_path, https.INSTALLED)
-    assert made is not None and made.names == ("wifi.example",) and made.days_left in (29, 30)
-    assert "Reboot this gateway." in answer.text and made.fingerprint in answer.text
+    assert made is not None
+    assert made.names == ("wifi.example",)
+    assert made.days_left in (29, 30)
+    assert "Reboot this gateway." in answer.text
+    assert made.fingerprint in answer.text
     assert stat.S_IMODE((tmp_path / https.INSTALLED).stat().st_mode) == 0o600
     (tmp_path / https.IN_FORCE).write_bytes((tmp_path / https.INSTALLED).read_bytes())  # as at the next start
     assert "Reboot this gateway." not in client.get(PAGE).text
 
 
 def test_only_a_certificate_with_its_own_key_is_installed(client: FlaskClient, tmp_path: Path) -> None:
-    one, other = https.make(["one.example"], 30).decode(), https.make(["other.example"], 30).decode()
+    one = https.make(["one.example"], 30).decode()
+    other = https.make(["other.example"], 30).decode()
     end = "-----END CERTIFICATE-----\n"
     assert client.post(f"{PAGE}/upload", data={"pem": one}).status_code == REDIRECT
     before = (tmp_path / https.INSTALLED).read_bytes()
@@ -60,7 +64,8 @@ def test_only_a_certificate_with_its_own_key_is_installed(client: FlaskClient, t
         (one.partition(end)[0] + end + other.partition(end)[2], "belongs to another certificate"),
     ):
         answer = client.post(f"{PAGE}/upload", data={"pem": pem})
-        assert answer.status_code == 422 and words in answer.text
+        assert answer.status_code == 422
+        assert words in answer.text
     assert (tmp_path / https.INSTALLED).read_bytes() == before
     assert not [path for path in tmp_path.glob("https.*") if path.name != https.INSTALLED], "nothing is left behind"
 
@@ -69,7 +74,8 @@ def test_a_certificate_without_alternative_names_is_installed(client: FlaskClien
     pem = "".join(path.read_text() for path in Authority(tmp_path).certify("old.example"))
     assert client.post(f"{PAGE}/upload", data={"pem": pem}).status_code == REDIRECT
     installed = https.shown(tmp_path, https.INSTALLED)
-    assert installed is not None and (installed.subject, installed.names) == ("CN=old.example", ())
+    assert installed is not None
+    assert (installed.subject, installed.names) == ("CN=old.example", ())
 
 
 @pytest.mark.parametrize("data", [{"name": "a b", "days": 30}, {"name": "", "days": 30}, {"name": "a.b", "days": 0}])

@@ -19,7 +19,9 @@ JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-ad
 
 def test_two_clear_ways(client: Any, agent: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
-    assert "Create a cluster on this gateway" in page and "Join a cluster" in page and "not replicated" in page
+    assert "Create a cluster on this gateway" in page
+    assert "Join a cluster" in page
+    assert "not replicated" in page
 
 
 @pytest.mark.parametrize(
@@ -41,13 +43,17 @@ def test_the_port_of_this_page_is_proposed(client: Any, agent: FakeAgent, base: 
 
 def test_create(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
-    assert answer.status_code == 200 and answer.headers["Cache-Control"] == "no-store"
-    assert CODE in answer.text and 'data-left="600"' in answer.text and "192.168.254.1" in answer.text
+    assert answer.status_code == 200
+    assert answer.headers["Cache-Control"] == "no-store"
+    assert CODE in answer.text
+    assert 'data-left="600"' in answer.text
+    assert "192.168.254.1" in answer.text
     _verb, arguments = next(call for call in agent.calls if call[0] == "create")
     assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
     assert not answer.headers.getlist("Set-Cookie")
     page = client.get(PREFIX + "/").text
-    assert "Waiting for the other gateway" in page and CODE not in page
+    assert "Waiting for the other gateway" in page
+    assert CODE not in page
     assert "-other-" not in page
     assert CODE in client.post(PREFIX + "/pairing-code").text
 
@@ -61,7 +67,8 @@ def test_create_again_leads_to_the_cluster(client: Any, formed: FakeAgent) -> No
 def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:
     agent.findings = [Finding("virtual_ip_in_use", "02:11 answers.", "Find it.", "virtual_ips.0.address")]
     answer = client.post(PREFIX + "/create", data={**NEW, "lease_s": "7"})
-    assert answer.status_code == 422 and agent.settings is None
+    assert answer.status_code == 422
+    assert agent.settings is None
     assert "02:11 answers." in messages(answer.text, "vip0-address")
     assert value(answer.text, "lease_s") == "7"
     answer = client.post(PREFIX + "/create", data={**NEW, "vip0-address": "10.0.0.100"})
@@ -70,7 +77,8 @@ def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:
 
 def test_create_check_only(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data={**NEW, "action": "check"})
-    assert "The virtual IP is free." in answer.text and agent.settings is None
+    assert "The virtual IP is free." in answer.text
+    assert agent.settings is None
 
 
 def test_join(client: Any, agent: FakeAgent) -> None:
@@ -88,7 +96,8 @@ def test_join(client: Any, agent: FakeAgent) -> None:
         },
     )
     page = client.get(PREFIX + "/").text
-    assert "joined the cluster of gateway-b" in page and "gateway-b is active" in page
+    assert "joined the cluster of gateway-b" in page
+    assert "gateway-b is active" in page
 
 
 def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, agent: FakeAgent) -> None:
@@ -133,7 +142,8 @@ def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
         Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
     ]
     answer = client.post(PREFIX + "/join", data=JOIN)
-    assert answer.status_code == 422 and "The clocks differ by 9 s." in answer.text
+    assert answer.status_code == 422
+    assert "The clocks differ by 9 s." in answer.text
     assert "Not there." in messages(answer.text, "sync-address")
     assert agent.settings is None
 
@@ -155,14 +165,16 @@ def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, ag
         },
     )
     told = answer.json["error"]
-    assert told["message"].endswith("voucher does not exist.") and told["remedy"] == "Migrate."
+    assert told["message"].endswith("voucher does not exist.")
+    assert told["remedy"] == "Migrate."
     assert [one["key"] for one in told["findings"]] == ["table_missing", "clock_difference"]
 
 
 def test_join_without_answer(client: Any, agent: FakeAgent) -> None:
     agent.refusals["join"] = PeerUnavailable("192.168.254.2 does not answer.", "Check the cable.")
     answer = client.post(PREFIX + "/join", data=JOIN)
-    assert answer.status_code == 502 and "Check the cable." in answer.text
+    assert answer.status_code == 502
+    assert "Check the cable." in answer.text
 
 
 def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any, agent: FakeAgent) -> None:
@@ -177,7 +189,9 @@ def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any
         }
     ]
     page = client.get(PREFIX + "/").text
-    assert "The last answer is missing." in page and "Cancel joining" in page
+    assert "The last answer is missing." in page
+    assert "Cancel joining" in page
     force = re.search(r'<input type="hidden" name="force" value="(\w+)">', page)
     answer = client.post(PREFIX + "/leave", data={"force": force and force[1]}, follow_redirects=True)
-    assert ("leave", {"force": True}) in agent.calls and "Joining is cancelled." in answer.text
+    assert ("leave", {"force": True}) in agent.calls
+    assert "Joining is cancelled." in answer.text

@@ -62,7 +62,9 @@ def test_the_status_page_says_why_the_role_moved_and_links_the_incident(client: 
 def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, formed: FakeAgent) -> None:
     formed.refusals["history"] = RequestRefused("There is no verb 'history'.")
     response = client.get(f"{PREFIX}/")
-    assert response.status_code == 200 and "What happened" not in response.text and "no verb" not in response.text
+    assert response.status_code == 200
+    assert "What happened" not in response.text
+    assert "no verb" not in response.text
 
 
 def test_an_unchanged_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
@@ -87,7 +89,10 @@ def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) ->
         pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")
     events = client.get(f"{PREFIX}/events").text
     for page in (events, client.get(re.findall(r'href="([^"]+/incidents/\d+)"', events)[0]).text):
-        assert "&lt;script&gt;100%" in page and "By &lt;i&gt;ann" in page and "<b>" not in page and "✓" not in page
+        assert "&lt;script&gt;100%" in page
+        assert "By &lt;i&gt;ann" in page
+        assert "<b>" not in page
+        assert "✓" not in page
     assert "Alarm cleared: other gateway unreachable" in events
 
 
@@ -109,14 +114,16 @@ def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pai
 def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "journal", lambda: ["It failed: Db33pass, Mm55-metrics-0123456789, not a secret"])
     app = make_app(HSMX_CLUSTER_METRICS_TOKEN="Mm55-metrics-0123456789", OTHER_URL="postgresql://app:Db33pass@db/hotel")
-    client, link = app.test_client(), f'href="{PREFIX}/history/support"'
+    client = app.test_client()
+    link = f'href="{PREFIX}/history/support"'
     assert link in client.get(f"{PREFIX}/").text
     assert link in client.get(f"{PREFIX}/status.json?parts=1").json["parts"]["headline"]
     assert link not in make_app(permission=lambda action: action == "view").test_client().get(f"{PREFIX}/").text
     printed = json.loads(app.test_cli_runner().invoke(args=["cluster", "support", "--json"]).stdout)
     for found in (client.get(f"{PREFIX}/history/support").json, client.get(f"{PREFIX}/api/support").json, printed):
         [own] = found["gateways"]
-        assert found["agent_error"]["code"] == "agent_unavailable" and own["versions"]["firmware"] == "5.2.03"
+        assert found["agent_error"]["code"] == "agent_unavailable"
+        assert own["versions"]["firmware"] == "5.2.03"
         assert own["journal"]["systemd"] == ["It failed: [redacted], [redacted], [redacted]"]
         assert [one["part"] for one in found["missing"]] == [
             "everything",
@@ -141,7 +148,8 @@ def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
     monkeypatch.setattr(machine, "journal", list)
     formed.refusals["status"] = RequestRefused("The node store is damaged.")
     said = run("support", "--output", str(tmp_path / "file")).stdout
-    assert "status. The node store is damaged." in said and "as root: journalctl" in said
+    assert "status. The node store is damaged." in said
+    assert "as root: journalctl" in said
     assert json.loads((tmp_path / "file").read_text())["agent_error"]["message"] == "The node store is damaged."
 
 
@@ -152,7 +160,8 @@ def test_an_agent_that_stops_answering_is_not_asked_again(
     formed.refusals["support_part"] = AgentUnavailable("The agent did not answer within 15 s.")
     found = client.get(f"{PREFIX}/api/support").json
     assert [verb for verb, _ in formed.calls] == ["status", "support_part"]
-    assert found["gateways"][0]["journal"]["systemd"] == ["Killed"] and "15 s" in found["agent_error"]["message"]
+    assert found["gateways"][0]["journal"]["systemd"] == ["Killed"]
+    assert "15 s" in found["agent_error"]["message"]
     assert ("gateway-b", "events") in {(one["gateway"], one["part"]) for one in found["missing"]}
 
 
@@ -165,7 +174,8 @@ def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp
     assert "not the ID" in run("incident", "x", code=1).stderr
     file = tmp_path / "support.json"
     assert "Missing from gateway-a: systemd journal" in run("support", "--output", str(file)).stdout
-    assert len(json.loads(file.read_text())["gateways"]) == 2 and file.stat().st_mode & 0o777 == 0o600
+    assert len(json.loads(file.read_text())["gateways"]) == 2
+    assert file.stat().st_mode & 0o777 == 0o600
     assert "cannot be written" in run("support", "--output", str(tmp_path / "no" / "file"), code=1).stderr
 
 
@@ -191,7 +201,8 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
         "Of a later version",
     ):
         assert told in page
-    assert "alarm_path" not in page and "of_a_later_version" not in page
+    assert "alarm_path" not in page
+    assert "of_a_later_version" not in page
     assert "Event 70" in client.get(PREFIX + "/events?before=71").text
     assert client.get(PREFIX + "/events?before=drop%20table").status_code == 200
 

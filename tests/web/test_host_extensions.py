@@ -113,8 +113,10 @@ def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed,
     page, rest = (
         app.test_client().get(PREFIX + path, headers={"Accept-Language": "de"}) for path in ("/", "/api/status")
     )
-    assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text and "Bitte einstecken." in page.text
-    assert rest.json["alarms"] == formed.alarms and "sentences" not in rest.json
+    assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text
+    assert "Bitte einstecken." in page.text
+    assert rest.json["alarms"] == formed.alarms
+    assert "sentences" not in rest.json
 
 
 def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
@@ -142,7 +144,8 @@ def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
         db.create_all()
         user = users.create_user(email="operator@example.com")
         db.session.commit()
-        token, engine = user.get_auth_token(), db.engine
+        token = user.get_auth_token()
+        engine = db.engine
     try:
         wanted = {"on": True, "duration_s": 120}
         assert post(app.test_client(), "maintenance", **wanted).status_code == 403

@@ -70,7 +70,9 @@ def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server:
         headers=HEADERS,
         environ_overrides={"wsgi.input": BytesIO(), **server},
     )
-    assert answer.status_code == 400 and "middleware" in answer.json["error"]["remedy"] and not formed.calls
+    assert answer.status_code == 400
+    assert "middleware" in answer.json["error"]["remedy"]
+    assert not formed.calls
 
 
 @pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
@@ -102,7 +104,8 @@ def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
     assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
-    assert not formed.calls and post(client, "failover").status_code == 200
+    assert not formed.calls
+    assert post(client, "failover").status_code == 200
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
@@ -151,13 +154,16 @@ def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, firs
     assert flask_cluster(host, "--site", "sea", "nodes").output == f"{host.name} at sea\nthree nodes\n"
     assert '"role": "active"' in flask_cluster(host, "status", "--json").output
     told = flask_cluster(host, "--help").output
-    assert "nodes" in told and "failover" in told and "of the same name: status." in told
+    assert "nodes" in told
+    assert "failover" in told
+    assert "of the same name: status." in told
 
 
 def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAgent) -> None:
     """A host may look into it, or run it without the ``flask`` program."""
     group = app.cli.commands["cluster"]
-    assert isinstance(group, click.Group) and {"status", "failover", "network"} <= set(group.commands)
+    assert isinstance(group, click.Group)
+    assert {"status", "failover", "network"} <= set(group.commands)
     assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
 
 
@@ -167,10 +173,12 @@ def test_a_host_with_its_own_group_adds_to_ours_and_completes_both(app: Flask) -
     host.cli.add_command(own_group)
     HSMXCluster(host, allow_unprotected=True)
     group = host.cli.commands["cluster"]
-    assert isinstance(group, click.Group) and group.commands is flask_hsmx_cluster.cli.cluster.commands
+    assert isinstance(group, click.Group)
+    assert group.commands is flask_hsmx_cluster.cli.cluster.commands
     completion = ShellComplete(FlaskGroup(create_app=lambda: host), {}, "flask", "")
     offered = [item.value for item in completion.get_completions(["cluster"], "")]
-    assert {"nodes", "failover"} <= set(offered) and offered.count("status") == 1
+    assert {"nodes", "failover"} <= set(offered)
+    assert offered.count("status") == 1
 
 
 def test_the_command_line_is_an_attribute_of_the_package() -> None:
@@ -181,7 +189,8 @@ def test_the_command_line_is_an_attribute_of_the_package() -> None:
 @pytest.mark.parametrize("create_app", [lambda: {}["app"], lambda: sys.exit("settings are missing")])
 def test_help_needs_no_app(create_app: Any) -> None:
     done = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "create", "--help"])
-    assert done.exit_code == 0 and "--virtual-ip" in done.output
+    assert done.exit_code == 0
+    assert "--virtual-ip" in done.output
 
 
 def test_other_commands_load_next_to_nothing_of_ours() -> None:

@@ -134,7 +134,8 @@ def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, st
     with app.app_context():
         scope = Scope.from_json(agent_config().scope)
         assert scope.findings == state().coverage().warnings
-    assert not scope.tables and [finding.blocking for finding in scope.findings] == blocking
+    assert not scope.tables
+    assert [finding.blocking for finding in scope.findings] == blocking
 
 
 def test_a_bind_of_the_same_database_is_shared(make_app: Any) -> None:
@@ -168,14 +169,17 @@ def test_several_binds_and_no_default(make_app: Any) -> None:
     app, _ = with_binds(make_app, binds)
     with app.app_context(), pytest.raises(ConfigError, match="main, log") as caught:
         agent_config()
-    assert "HSMX_CLUSTER_DATABASE_URL" in caught.value.remedy and "metadata=" in caught.value.remedy
+    assert "HSMX_CLUSTER_DATABASE_URL" in caught.value.remedy
+    assert "metadata=" in caught.value.remedy
 
 
 def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
     app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"})
     done = app.test_cli_runner().invoke(args=["cluster", "agent"])
-    assert done.exit_code == 1 and "Traceback" not in done.output
-    assert "SQLALCHEMY_BINDS names several databases" in done.output and "Set HSMX_CLUSTER_DATABASE_URL" in done.output
+    assert done.exit_code == 1
+    assert "Traceback" not in done.output
+    assert "SQLALCHEMY_BINDS names several databases" in done.output
+    assert "Set HSMX_CLUSTER_DATABASE_URL" in done.output
 
 
 @pytest.mark.parametrize(
@@ -193,14 +197,18 @@ def test_an_app_that_cannot_be_loaded(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.chdir(tmp_path)
     done = CliRunner().invoke(FlaskGroup(), ["--app", "broken_firmware", "cluster", "agent"])
-    assert done.exit_code == 1 and "Traceback" not in done.output
-    assert told.format(file=file) in done.output and "--environment-file" in done.output
+    assert done.exit_code == 1
+    assert "Traceback" not in done.output
+    assert told.format(file=file) in done.output
+    assert "--environment-file" in done.output
 
 
 def test_a_state_directory_that_cannot_be_written(make_app: Any, tmp_path: Path) -> None:
     (tmp_path / "agent.lock").mkdir()  # root may write any file
     done = make_app().test_cli_runner().invoke(args=["cluster", "agent"])
-    assert done.exit_code == 1 and f"cannot write {tmp_path}/agent.lock" in done.output and "chown" in done.output
+    assert done.exit_code == 1
+    assert f"cannot write {tmp_path}/agent.lock" in done.output
+    assert "chown" in done.output
 
 
 def test_forms_of_the_databases_url(make_app: Any) -> None:

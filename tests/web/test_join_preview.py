@@ -33,7 +33,8 @@ def test_the_page_shows_both_gateways_data_and_joins_when_confirmed(
 ) -> None:
     offer(agent, warned)
     form = client.get(f"{PREFIX}/join").text
-    assert "Joining replaces" in form and 'value="save"' not in form
+    assert "Joining replaces" in form
+    assert 'value="save"' not in form
     response = client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"})
     assert agent.settings is None
     assert response.headers["Cache-Control"] == "no-store"

@@ -24,7 +24,8 @@ def test_the_setting_chooses_the_language_of_pages_only(make_app, formed, langua
         page = client.get(PREFIX + path)
         assert page.status_code == 200 and f'<html lang="{language}"' in page.text, path
     page = client.get(f"{PREFIX}/").text.replace("&#39;", "'")
-    assert Translator(language).gettext(ALARM) in page and ALARM not in page
+    assert Translator(language).gettext(ALARM) in page
+    assert ALARM not in page
     assert client.get(f"{PREFIX}/api/status").json["alarms"][0]["text"] == ALARM
     assert ALARM in app.test_cli_runner().invoke(args=["cluster", "status"]).output
 

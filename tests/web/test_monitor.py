@@ -29,7 +29,8 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
     (seen,) = (one.certificate for one in formed.renewing.facts.values() if one.name == "gateway-a")
     ends = seen.not_after if seen else 0
     answer = client.get(f"{PREFIX}/metrics")
-    assert answer.status_code == 200 and answer.content_type.startswith("text/plain; version=0.0.4")
+    assert answer.status_code == 200
+    assert answer.content_type.startswith("text/plain; version=0.0.4")
     lines = answer.text.splitlines()
     assert all(LINE.fullmatch(line) for line in lines if not line.startswith("# ")), answer.text
     types = [line.split()[2] for line in lines if line.startswith("# TYPE")]
@@ -54,7 +55,8 @@ def test_metrics_keep_their_digits_and_no_series_comes_twice(client: FlaskClient
     formed.data = {**data_status(), "degraded_since_s": 31536000.7}
     formed.alarms = [{"key": "k", "severity": "warning", "text": text, "remedy": "", "since_s": 1.0} for text in "ab"]
     lines = client.get(f"{PREFIX}/metrics").text.splitlines()
-    assert "hsmx_cluster_data_degraded_seconds 31536000.7" in lines and len(lines) == len(set(lines))
+    assert "hsmx_cluster_data_degraded_seconds 31536000.7" in lines
+    assert len(lines) == len(set(lines))
 
 
 def test_a_token_lets_a_monitor_in_and_nothing_else_does(make_app: Any, formed: FakeAgent) -> None:

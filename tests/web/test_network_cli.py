@@ -57,9 +57,11 @@ def test_router_advertisements(app: Flask, formed: FakeAgent) -> None:
     assert run(app, "advertise", "2001:db8:20::1", "stateless-dhcp").exit_code == 0
     assert held(formed)["networks"] == [{**row, "advertise": "stateless-dhcp"}]
     assert run(app, "advertise", "2001:db8:20::1", "none").exit_code == 0
-    assert held(formed)["networks"] == [row] and len(run(app, "list").stdout.splitlines()) == 1
+    assert held(formed)["networks"] == [row]
+    assert len(run(app, "list").stdout.splitlines()) == 1
     refused = run(app, "advertise", "2001:db8:20::2", "slaac")
-    assert refused.exit_code == 1 and "There is no network with the address 2001:db8:20::2" in refused.stderr
+    assert refused.exit_code == 1
+    assert "There is no network with the address 2001:db8:20::2" in refused.stderr
 
 
 def test_a_list_is_imported_and_some_are_removed(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
@@ -76,7 +78,8 @@ def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
     assert len(held(formed)["aliases"]) == MAX_ALIASES
     more = run(app, "add-alias", "10.60.0.1", "lan0")
-    assert more.exit_code == 1 and "At most 2000 entries" in more.stderr
+    assert more.exit_code == 1
+    assert "At most 2000 entries" in more.stderr
 
 
 @pytest.mark.parametrize(
@@ -105,14 +108,17 @@ def test_each_wrong_line_is_named(app: Flask, formed: FakeAgent) -> None:
     text = "10.0.0.7\n10.0.0.999\n10.0.0.8 fine\n" + "junk\n" * 50
     result = run(app, "import-aliases", "-", "--port", "lan0", text=text)
     assert result.exit_code == 1
-    assert "Line 2, 10.0.0.999: This is not an IP address." in result.stderr and "41 more lines" in result.stderr
+    assert "Line 2, 10.0.0.999: This is not an IP address." in result.stderr
+    assert "41 more lines" in result.stderr
 
 
 def test_a_file_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
     file = tmp_path / "list"
     file.write_bytes(b"10.0.0.9 caf\xe9\n")
     result = run(app, "import-aliases", str(file), "--port", "lan0")
-    assert result.exit_code == 1 and "as text in UTF-8" in result.output and held(formed).get("aliases") is None
+    assert result.exit_code == 1
+    assert "as text in UTF-8" in result.output
+    assert held(formed).get("aliases") is None
 
 
 def test_outside_of_a_cluster(app: Flask, agent: FakeAgent) -> None:
@@ -123,6 +129,8 @@ def test_the_settings_tell_of_them(app: Flask, formed: FakeAgent) -> None:
     held(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
     held(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
     told = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
-    assert "Network 10.20.0.1/16:" in told and "guests" in told and "IP alias" in told
+    assert "Network 10.20.0.1/16:" in told
+    assert "guests" in told
+    assert "IP alias" in told
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
     assert held(formed)["aliases"], "what is not edited stays"

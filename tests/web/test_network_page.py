@@ -66,22 +66,28 @@ def test_one_is_added_and_shown(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], key: str, row: dict[str, Any]
 ) -> None:
     answer = add(client, kind, **typed)
-    assert answer.status_code == 303 and answer.location == PAGE
+    assert answer.status_code == 303
+    assert answer.location == PAGE
     assert held(formed)[key] == [row]
     page = client.get(PAGE).text
-    assert "in force on both gateways" in page and str(row.get("address", row.get("destination"))) in page
+    assert "in force on both gateways" in page
+    assert str(row.get("address", row.get("destination"))) in page
 
 
 def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 1000)
     page = client.get(PAGE).text
-    assert "1,000 IP aliases" in page and "Page 1 of 10" in page and page.count('name="names"') == 100
-    assert "room &lt;99&gt;" in page and "room <99>" not in page
+    assert "1,000 IP aliases" in page
+    assert "Page 1 of 10" in page
+    assert page.count('name="names"') == 100
+    assert "room &lt;99&gt;" in page
+    assert "room <99>" not in page
     assert "Page 10 of 10" in client.get(f"{PAGE}?page=99999").text
     for wrong in ("-1", "x", "", "9" * 40):
         assert client.get(PAGE, query_string={"page": wrong}).status_code == 200
     found = client.get(f"{PAGE}?filter=ROOM+<77>").text
-    assert found.count('name="names"') == 1 and "10.50.0.78/32" in found
+    assert found.count('name="names"') == 1
+    assert "10.50.0.78/32" in found
     assert "No entry matches" in client.get(PAGE, query_string={"filter": '"><script>' + "x" * 5000}).text
 
 
@@ -99,7 +105,8 @@ def test_an_address_that_another_machine_has_is_told_beside_its_row(
     where = "networks.0.address" if kind == "network" else f"aliases.{kind == 'list':d}.address"
     formed.findings = [Finding("address_in_use", "Another machine (02:66) answers for it.", "Choose another.", where)]
     answer = add(client, kind, port="lan0", **typed)
-    assert answer.status_code == 422 and answer.text.count("Another machine (02:66) answers for it.") == 1
+    assert answer.status_code == 422
+    assert answer.text.count("Another machine (02:66) answers for it.") == 1
     beside = answer.text[answer.text.index(f'name="{field}"') :]
     assert "Another machine" in beside[: beside.index('class="hsmx-field"')]
 
@@ -139,7 +146,8 @@ def test_what_makes_no_sense_is_refused_and_kept(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = add(client, kind, **typed)
-    assert answer.status_code == 422 and message in answer.text
+    assert answer.status_code == 422
+    assert message in answer.text
     assert "<script>" not in answer.text.replace("<script src", "")
     assert "propose" not in [verb for verb, _arguments in formed.calls]
     for value in typed.values():
@@ -155,14 +163,17 @@ def test_a_warning_stops_nothing_and_is_told(client: FlaskClient, formed: FakeAg
 def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> None:
     formed.revision = 5
     answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
-    assert answer.status_code == 409 and "changed in the meantime" in answer.text and "10.0.0.7" in answer.text
+    assert answer.status_code == 409
+    assert "changed in the meantime" in answer.text
+    assert "10.0.0.7" in answer.text
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
 
 
 def test_what_the_agent_refuses_is_shown(client: FlaskClient, formed: FakeAgent) -> None:
     formed.refusals["propose"] = RequestRefused("gateway-b has a version that knows no networks yet.", "Update it.")
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
-    assert answer.status_code == 409 and "knows no networks yet" in answer.text
+    assert answer.status_code == 409
+    assert "knows no networks yet" in answer.text
 
 
 def test_what_is_ticked_is_removed(client: FlaskClient, formed: FakeAgent) -> None:
@@ -186,7 +197,8 @@ def test_what_is_ticked_is_removed(client: FlaskClient, formed: FakeAgent) -> No
 def test_nothing_else_is_removed(client: FlaskClient, formed: FakeAgent, data: dict[str, Any]) -> None:
     fill(formed, 3)
     answer = client.post(f"{PAGE}/remove", data=data)
-    assert answer.status_code == 409 and "<script>" not in answer.text.replace("<script src", "")
+    assert answer.status_code == 409
+    assert "<script>" not in answer.text.replace("<script src", "")
     assert len(held(formed)["aliases"]) == 3
 
 
@@ -213,7 +225,8 @@ def test_the_settings_page_does_not_lose_them(client: FlaskClient, formed: FakeA
     }
     answer = client.post(f"{PREFIX}/", data=data)
     assert answer.status_code == 303, answer.text
-    assert held(formed)["advanced"]["heartbeat_ms"] == 200 and len(held(formed)["aliases"]) == 3
+    assert held(formed)["advanced"]["heartbeat_ms"] == 200
+    assert len(held(formed)["aliases"]) == 3
 
 
 def test_who_may_only_look_sees_no_button(make_app: Any, formed: FakeAgent) -> None:
@@ -221,17 +234,21 @@ def test_who_may_only_look_sees_no_button(make_app: Any, formed: FakeAgent) -> N
     client = app.test_client()
     fill(formed, 1)
     page = client.get(PAGE).text
-    assert "10.50.0.1/32" in page and 'name="names"' not in page and "Add a network" not in page
+    assert "10.50.0.1/32" in page
+    assert 'name="names"' not in page
+    assert "Add a network" not in page
     assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == 403
     assert client.post(f"{PAGE}/remove", data={"names": ["10.50.0.1"]}).status_code == 403
-    assert f"{PAGE}/alias/" not in page and client.get(f"{PAGE}/alias/10.50.0.1").status_code == 403
+    assert f"{PAGE}/alias/" not in page
+    assert client.get(f"{PAGE}/alias/10.50.0.1").status_code == 403
     assert change(client, "alias", "10.50.0.1", address="10.50.0.9", port="lan0").status_code == 403
 
 
 def test_a_request_from_elsewhere_adds_nothing(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=True).test_client()
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
-    assert answer.status_code == 422 and "aliases" not in held(formed)
+    assert answer.status_code == 422
+    assert "aliases" not in held(formed)
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
@@ -250,12 +267,15 @@ def change(client: FlaskClient, kind: str, entry: str, revision: int = 1, **type
 def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 3)
     page = client.get(PAGE).text
-    assert f'href="{PAGE}/alias/10.50.0.2"' in page and "0 networks, 3 IP aliases, 0 routes" in page
+    assert f'href="{PAGE}/alias/10.50.0.2"' in page
+    assert "0 networks, 3 IP aliases, 0 routes" in page
     form = client.get(f"{PAGE}/alias/10.50.0.2").text
-    assert 'value="10.50.0.2/32"' in form and 'value="room &lt;1&gt;"' in form
+    assert 'value="10.50.0.2/32"' in form
+    assert 'value="room &lt;1&gt;"' in form
     assert '<option selected value="lan0">' in form
     answer = change(client, "alias", "10.50.0.2", address="10.50.0.9", port="lan0", note="office")
-    assert answer.status_code == 303 and answer.location == PAGE
+    assert answer.status_code == 303
+    assert answer.location == PAGE
     assert [(one["address"], one["note"]) for one in held(formed)["aliases"]] == [
         ("10.50.0.1/32", "room <0>"),
         ("10.50.0.9/32", "office"),
@@ -267,9 +287,12 @@ def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent
     assert client.get(f"{PAGE}/network/10.50.0.9").status_code == 409, "it is none"
     assert client.get(f"{PAGE}/route/10.50.0.9").status_code == 404
     wrong = change(client, "alias", "10.50.0.9", 2, address="10.50.0.1", port="lan0", note="twice")
-    assert wrong.status_code == 422 and "is entered twice" in wrong.text and 'value="twice"' in wrong.text
+    assert wrong.status_code == 422
+    assert "is entered twice" in wrong.text
+    assert 'value="twice"' in wrong.text
     held(formed)["aliases"] = held(formed)["aliases"][:1]
-    assert "1 IP alias," in client.get(PAGE).text and "1 entry" in client.get(PAGE).text
+    assert "1 IP alias," in client.get(PAGE).text
+    assert "1 entry" in client.get(PAGE).text
 
 
 def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, formed: FakeAgent) -> None:
@@ -283,12 +306,15 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     formed.role = "passive"
     assert "sent by the active gateway" in client.get(PAGE).text
     form = client.get(f"{PAGE}/network/2001:db8:20::1").text
-    assert '<option selected value="slaac">' in form and form.count('value="2001:db8:20::1"') == 1
-    assert 'value="2001:db8:20::1/64"' in form and 'value="guests"' in form
+    assert '<option selected value="slaac">' in form
+    assert form.count('value="2001:db8:20::1"') == 1
+    assert 'value="2001:db8:20::1/64"' in form
+    assert 'value="guests"' in form
     assert change(client, "network", "2001:db8:20::1", 2, **typed, advertise="dhcp").status_code == 303
     assert held(formed)["networks"] == [{**typed, "advertise": "dhcp"}]
     assert change(client, "network", "2001:db8:20::1", 3, **typed, advertise="").status_code == 303
-    assert held(formed)["networks"] == [typed] and "Router advertisements:" not in client.get(PAGE).text
+    assert held(formed)["networks"] == [typed]
+    assert "Router advertisements:" not in client.get(PAGE).text
 
 
 @pytest.mark.parametrize(
@@ -312,5 +338,7 @@ def test_advertisements_that_make_no_sense_are_refused(
     ]
     before = [dict(row) for row in held(formed)["networks"]]
     answer = change(client, "network", address.partition("/")[0], address=address, port="lan0", **typed)
-    assert answer.status_code == 422 and message in answer.text
-    assert "<b>" not in answer.text and held(formed)["networks"] == before
+    assert answer.status_code == 422
+    assert message in answer.text
+    assert "<b>" not in answer.text
+    assert held(formed)["networks"] == before

@@ -84,7 +84,8 @@ def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> No
     assert send(client, "/webhook", revision=2, **hook, password="key").status_code == 303
     assert send(client, "/syslog", revision=3, name="log", address="udp://192.0.2.7", **common).status_code == 303
     assert [one["kind"] for one in held(formed)] == ["mail", "webhook", "syslog"]
-    assert held(formed)[1]["fingerprint"] == "ab" * 32 and held(formed)[2]["repeat_min"] == 5
+    assert held(formed)[1]["fingerprint"] == "ab" * 32
+    assert held(formed)[2]["repeat_min"] == 5
 
 
 @pytest.mark.parametrize(
@@ -109,7 +110,9 @@ def test_what_is_wrong_is_shown_and_no_password_comes_back(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = send(client, f"/{kind}", **{**TYPED, **typed})
-    assert answer.status_code == 422 and message in answer.text and "geheim" not in answer.text
+    assert answer.status_code == 422
+    assert message in answer.text
+    assert "geheim" not in answer.text
     assert not held(formed)
 
 
@@ -119,7 +122,8 @@ def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, told
     page = client.get(PAGE).text
     assert "Delivery failed 3 times in a row: mail.example.com refuses &lt;the&gt; connection." in page
     form = client.get(f"{PAGE}/target/night").text
-    assert 'value="a@example.com, b@example.com"' in form and "geheim" not in form
+    assert 'value="a@example.com, b@example.com"' in form
+    assert "geheim" not in form
     assert client.get(f"{PAGE}/target/other").status_code != 200
 
 
@@ -137,7 +141,8 @@ def test_the_test_says_what_the_server_said(client: FlaskClient, told: FakeAgent
     send(client, "/target/night/test")
     (flashed,) = re.findall(r"<p [^>]*data-flash.*?</p>", client.get(PAGE).text, re.DOTALL)
     assert "not delivered. mail.example.com refuses the connection." in flashed
-    assert "hsmx-bad" in flashed and "✓" not in flashed
+    assert "hsmx-bad" in flashed
+    assert "✓" not in flashed
 
 
 def test_it_is_removed(client: FlaskClient, told: FakeAgent) -> None:
@@ -147,8 +152,11 @@ def test_it_is_removed(client: FlaskClient, told: FakeAgent) -> None:
 
 def test_ids_are_there_once_and_each_label_has_its_field(client: FlaskClient, told: FakeAgent) -> None:
     page = client.get(PAGE).text
-    ids, labels = re.findall(r' id="([^"]+)"', page), re.findall(r'<label for="([^"]+)"', page)
-    assert len(ids) == len(set(ids)) and set(labels) <= set(ids) and "mail-address" in labels
+    ids = re.findall(r' id="([^"]+)"', page)
+    labels = re.findall(r'<label for="([^"]+)"', page)
+    assert len(ids) == len(set(ids))
+    assert set(labels) <= set(ids)
+    assert "mail-address" in labels
 
 
 def test_who_may_only_look_cannot_change(make_app: Any, told: FakeAgent) -> None:
@@ -162,18 +170,21 @@ def test_who_may_only_look_cannot_change(make_app: Any, told: FakeAgent) -> None
 def test_the_command_line_does_the_same(app: Flask, told: FakeAgent) -> None:
     assert "Everything was delivered" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["targets"]
-    assert row["standing"]["failures"] == 0 and row["password"] == ""
+    assert row["standing"]["failures"] == 0
+    assert row["password"] == ""
     added = run(app, "add", "webhook", "noc", "--address", "https://x.example/", "--password-stdin", text="key\n")
     assert added.exit_code == 0, added.output
     assert held(told)[1] == Target("noc", "webhook", "https://x.example/", password="key").as_dict()
     assert run(app, "add", "webhook", "noc", "--address", "https://x.example/").exit_code == 1
     assert run(app, "add", "syslog", "log", "--address", "file:///x").exit_code == 1
     assert run(app, "change", "noc", "--least", "critical", "--off").exit_code == 0
-    assert held(told)[1]["least"] == "critical" and held(told)[1]["enabled"] is False
+    assert held(told)[1]["least"] == "critical"
+    assert held(told)[1]["enabled"] is False
     assert "It answered 200 OK." in run(app, "test", "noc").output
     told.tested["delivered"] = False
     assert run(app, "test", "noc").exit_code == 1
-    assert run(app, "remove", "noc").exit_code == 0 and len(held(told)) == 1
+    assert run(app, "remove", "noc").exit_code == 0
+    assert len(held(told)) == 1
 
 
 def test_other_pages_keep_them(client: FlaskClient, told: FakeAgent) -> None:

@@ -96,7 +96,9 @@ def test_only_who_may_view_gets_it(make_app: Any, agent: FakeAgent) -> None:
     asked: list[str] = []
     client = make_app(permission=lambda action: asked.append(action) or False).test_client()
     answer = client.get(f"{PREFIX}/api/openapi.json")
-    assert answer.status_code == 403 and answer.json["error"]["code"] == "not_allowed" and asked == ["view"]
+    assert answer.status_code == 403
+    assert answer.json["error"]["code"] == "not_allowed"
+    assert asked == ["view"]
 
 
 @pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
@@ -110,7 +112,9 @@ def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None
     assert set(body["required"]) == {name for name, one in table.items() if one.required}
     assert (operation["x-permission"] == "administer") == VERBS[verb].changes
     for name, schema in body["properties"].items():
-        lowest, highest, longest = schema.get("minimum"), schema.get("maximum"), schema.get("maxLength")
+        lowest = schema.get("minimum")
+        highest = schema.get("maximum")
+        longest = schema.get("maxLength")
         for value, fits in (
             (lowest, True),
             (highest, True),
@@ -245,7 +249,8 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
         try:
             ask()
         except Unsatisfiable:  # there is nothing that could be wrong with a request that has no arguments
-            assert mode == "NEGATIVE" and not operation.body
+            assert mode == "NEGATIVE"
+            assert not operation.body
     assert tried >= len(api.OPERATIONS) / 2
 
 

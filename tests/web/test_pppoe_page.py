@@ -64,7 +64,8 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
 
 def test_one_is_added(client: FlaskClient, formed: FakeAgent) -> None:
     answer = send(client, **TYPED)
-    assert answer.status_code == 303 and held(formed) == [{**ROW, "password": "geheim"}]
+    assert answer.status_code == 303
+    assert held(formed) == [{**ROW, "password": "geheim"}]
 
 
 @pytest.mark.parametrize(
@@ -83,15 +84,20 @@ def test_what_is_wrong_is_shown_at_its_field_and_no_password_comes_back(
 ) -> None:
     answer = send(client, **{**TYPED, **typed})
     if message == "303":  # a cable between the gateways: odd, but allowed
-        assert answer.status_code == 303 and "the sync link or the backup link" in client.get(PAGE).text
+        assert answer.status_code == 303
+        assert "the sync link or the backup link" in client.get(PAGE).text
         return
-    assert answer.status_code == 422 and message in answer.text and "geheim" not in answer.text
+    assert answer.status_code == 422
+    assert message in answer.text
+    assert "geheim" not in answer.text
     assert not held(formed)
 
 
 def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, dialled: FakeAgent) -> None:
     page = client.get(PAGE).text
-    assert "Up with 10.60.0.10" in page and "ppp0" in page and "geheim" not in page
+    assert "Up with 10.60.0.10" in page
+    assert "ppp0" in page
+    assert "geheim" not in page
     assert client.get(f"{PAGE}/fibre").status_code == 200
     assert client.get(f"{PAGE}/other").status_code != 200
 
@@ -126,14 +132,16 @@ def test_who_may_only_look_cannot_change(make_app: Any, dialled: FakeAgent) -> N
 def test_the_command_line_does_the_same(app: Flask, dialled: FakeAgent) -> None:
     assert "Up with 10.60.0.10" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["connections"]
-    assert row["standing"]["state"] == "up" and row["password"] == ""
+    assert row["standing"]["state"] == "up"
+    assert row["password"] == ""
     options = ("--port", "lan0", "--user", "x", "--no-default-route", "--password-stdin")
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 0
     assert held(dialled)[1] == {**ROW, "name": "spare", "user": "x", "password": "geheim", "default_route": False}
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 1
     assert run(app, "change", "spare", "--mtu", "1400", "--off").exit_code == 0
     assert (held(dialled)[1]["mtu"], held(dialled)[1]["enabled"]) == (1400, False)
-    assert run(app, "remove", "spare").exit_code == 0 and len(held(dialled)) == 1
+    assert run(app, "remove", "spare").exit_code == 0
+    assert len(held(dialled)) == 1
     assert run(app, "disconnect", "fibre").exit_code == 0
     assert ("pppoe", {"name": "fibre", "connect": False}) in dialled.calls
     assert run(app, "remove", "nobody").exit_code == 1
@@ -142,20 +150,24 @@ def test_the_command_line_does_the_same(app: Flask, dialled: FakeAgent) -> None:
 def test_the_rest_api_takes_a_wish(client: FlaskClient, dialled: FakeAgent) -> None:
     wish = {"name": "fibre", "connect": True}
     answer = client.post(f"{PREFIX}/api/pppoe", json=wish, headers={"X-HSMX-Cluster": "1"})
-    assert answer.status_code == 200 and ("pppoe", {"name": "fibre", "connect": True}) in dialled.calls
+    assert answer.status_code == 200
+    assert ("pppoe", {"name": "fibre", "connect": True}) in dialled.calls
 
 
 @pytest.mark.parametrize("path", ["pppoe/fibre/remove", "pppoe", "pppoe/fibre", "networks/remove", "networks/add/list"])
 def test_outside_of_a_cluster_nothing_is_done(client: FlaskClient, agent: FakeAgent, path: str) -> None:
     answer = client.post(f"{PREFIX}/{path}", data={"base_revision": "0", "names": "10.0.0.9"})
-    assert answer.status_code in (302, 303) and answer.location == f"{PREFIX}/"
+    assert answer.status_code in (302, 303)
+    assert answer.location == f"{PREFIX}/"
 
 
 @pytest.mark.parametrize("field", ["user", "service", "concentrator"])
 def test_what_is_too_long_is_refused_and_not_cut(client: FlaskClient, formed: FakeAgent, field: str) -> None:
-    assert send(client, **{**TYPED, field: "x" * 200}).status_code == 303 and held(formed)[0][field] == "x" * 200
+    assert send(client, **{**TYPED, field: "x" * 200}).status_code == 303
+    assert held(formed)[0][field] == "x" * 200
     formed.form()
-    assert send(client, **{**TYPED, field: "x" * 201}).status_code == 422 and held(formed) == []
+    assert send(client, **{**TYPED, field: "x" * 201}).status_code == 422
+    assert held(formed) == []
 
 
 @pytest.mark.parametrize("field", ["user", "password", "service", "concentrator"])
@@ -164,11 +176,15 @@ def test_a_text_that_pppd_cannot_take_is_told_beside_its_field(
     client: FlaskClient, formed: FakeAgent, field: str, text: str
 ) -> None:
     answer = send(client, **{**TYPED, field: text})
-    assert answer.status_code == 422 and held(formed) == []
-    assert "at most 200 bytes" in messages(answer.text, field) and "cannot be read" not in answer.text
+    assert answer.status_code == 422
+    assert held(formed) == []
+    assert "at most 200 bytes" in messages(answer.text, field)
+    assert "cannot be read" not in answer.text
 
 
 def test_a_password_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgent) -> None:
     arguments = ["cluster", "pppoe", "add", "fibre", "--port", "lan0", "--user", "hotel", "--password-stdin"]
     result = app.test_cli_runner().invoke(args=arguments, input=b"geh\xe9im\n")
-    assert result.exit_code == 1 and "not in UTF-8" in result.output and "geh" not in result.output
+    assert result.exit_code == 1
+    assert "not in UTF-8" in result.output
+    assert "geh" not in result.output

@@ -14,7 +14,8 @@ from flask_hsmx_cluster.decision.bounds import Fault
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
-PAGE, REST = f"{PREFIX}/promise", f"{PREFIX}/api/promise"
+PAGE = f"{PREFIX}/promise"
+REST = f"{PREFIX}/api/promise"
 
 
 def told(client: FlaskClient) -> dict[str, tuple[int | None, int | None]]:
@@ -25,8 +26,10 @@ def test_the_page_is_linked_and_has_each_fault(client: FlaskClient, formed: Fake
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").get_data(as_text=True)
     text = client.get(PAGE).get_data(as_text=True)
     assert all(f'id="{fault.value}"' in text for fault in Fault)
-    assert "a heartbeat every 100 ms and a lease of 2 s" in text and text.count("until the fault ends") == 3
-    assert "0.1 s for the database" not in text and "services and hooks" not in text
+    assert "a heartbeat every 100 ms and a lease of 2 s" in text
+    assert text.count("until the fault ends") == 3
+    assert "0.1 s for the database" not in text
+    assert "services and hooks" not in text
 
 
 def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeAgent) -> None:
@@ -34,8 +37,10 @@ def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeA
     assert formed.settings is not None
     formed.settings["advanced"].update(heartbeat_ms=1000, lease_s=4)
     slow = told(client)
-    assert quick["power_off"][0] == 191 and slow["power_off"][0] == 1316
-    assert slow["isolation"] == (0, None) and slow["request"] == quick["request"]
+    assert quick["power_off"][0] == 191
+    assert slow["power_off"][0] == 1316
+    assert slow["isolation"] == (0, None)
+    assert slow["request"] == quick["request"]
     assert "a heartbeat every 1000 ms and a lease of 4 s" in client.get(PAGE).get_data(as_text=True)
 
 
@@ -51,9 +56,11 @@ def test_it_counts_with_the_arbiter(
     client: FlaskClient, formed: FakeAgent, required: bool, power_off_ms: int, isolation_ms: int
 ) -> None:
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
-    assert told(client)["power_off"] == (power_off_ms, 0) and told(client)["isolation"] == (0, isolation_ms)
+    assert told(client)["power_off"] == (power_off_ms, 0)
+    assert told(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)
-    assert "an arbiter. A gateway that loses contact" in text and "both gateways then serve" not in text
+    assert "an arbiter. A gateway that loses contact" in text
+    assert "both gateways then serve" not in text
     assert "until the fault ends" not in text
 
 

@@ -43,8 +43,10 @@ def made(agent: FakeAgent) -> list[dict[str, Any]]:
 
 def test_it_opens_where_something_waits_and_names_both_gateways(client: Any, waiting: FakeAgent) -> None:
     page = shown(client)
-    assert ">gateway-a\n" in page and ">gateway-b\n" in page
-    assert "voucher 8841 created" in page and "public.voucher" in page
+    assert ">gateway-a\n" in page
+    assert ">gateway-b\n" in page
+    assert "voucher 8841 created" in page
+    assert "public.voucher" in page
     assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
     assert "The quarantine on gateway-a is empty." in shown(client, f"{PAGE}?node={OWN_ID}")
 
@@ -54,7 +56,9 @@ def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, 
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
         page = shown(client, path)
-        assert "voucher KX7-22Q created" in page and "13:02:13 CEST" in page and "Also changed on the other" in page
+        assert "voucher KX7-22Q created" in page
+        assert "13:02:13 CEST" in page
+        assert "Also changed on the other" in page
     assert "voucher KX7-22Q created" in shown(client, f"{PAGE}/many?action=discard&id=1")
     formed.verb_reapply = lambda **_: {"made": True, "name": "voucher KX7-22Q"}  # type: ignore[method-assign]
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1"})
@@ -71,9 +75,13 @@ def test_the_settings_page_links_to_it_with_the_count(client: Any, waiting: Fake
 def test_rows_are_narrowed_down_by_table_and_state(client: Any, waiting: FakeAgent) -> None:
     waiting.quarantine[PEER_ID][1]["state"] = "discarded"
     page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.room")
-    assert "room 12 deleted" in page and "voucher 8841" not in page and "this list: 1 change" in page
+    assert "room 12 deleted" in page
+    assert "voucher 8841" not in page
+    assert "this list: 1 change" in page
     page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    assert "voucher 8842" in page and "voucher 8841" not in page and "Apply again" not in page
+    assert "voucher 8842" in page
+    assert "voucher 8841" not in page
+    assert "Apply again" not in page
     assert "No changes match" in shown(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
@@ -101,14 +109,16 @@ def test_the_filter_survives_an_action(client: Any, waiting: FakeAgent, path: st
 
 def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
-    page, seen = shown(client), []
+    page = shown(client)
+    seen = []
     for _ in range(5):
         seen += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
         if "Next page" not in page:
             break
         following = page.split('">Next page')[0].rpartition('href="')[2]
         page = shown(client, following)
-    assert seen == list(range(1, 121)) and "First page" in page
+    assert seen == list(range(1, 121))
+    assert "First page" in page
 
 
 def test_what_lies_on_a_gateway_that_is_away_is_said_to_be_unknown(client: Any, waiting: FakeAgent) -> None:
@@ -136,7 +146,10 @@ def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
     )
     page = shown(client, f"{PAGE}/row?id=1")
     assert page.index("minutes") < page.index('<th scope="row">id'), "what differs comes first"
-    assert ">30</td>" in page and ">60</td>" in page and "empty (NULL)" in page and "are shortened here" in page
+    assert ">30</td>" in page
+    assert ">60</td>" in page
+    assert "empty (NULL)" in page
+    assert "are shortened here" in page
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
@@ -154,11 +167,13 @@ def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, tex
         client.get(f"{PAGE}/many?action=discard&id=1"),
         client.post(f"{PAGE}/reapply", data={"row_id": "1"}),
     ):
-        assert answer.status_code in (200, 409) and text not in answer.text
+        assert answer.status_code in (200, 409)
+        assert text not in answer.text
 
 
 def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
-    long, other = "table=" + "x" * 5000, "node=" + "c" * 32
+    long = "table=" + "x" * 5000
+    other = "node=" + "c" * 32
     for query in ("node=%00%27", long, "after=-5", "after=nonsense", "state=%3Cb%3E", other):
         assert client.get(f"{PAGE}?{query}").status_code in (200, 409)
     assert all(len(arguments.get("table", "")) <= 200 for verb, arguments in waiting.calls if verb == "quarantine")
@@ -169,7 +184,8 @@ def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
 
 def test_make_again(client: Any, waiting: FakeAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
-    assert answer.status_code == 303 and waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
+    assert answer.status_code == 303
+    assert waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
     assert "1 change was applied again." in shown(client, answer.location)
 
 
@@ -177,16 +193,21 @@ def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: 
     waiting.conflict_of[1] = conflict_of()
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
-    assert answer.status_code == 409 and waiting.quarantine[PEER_ID][0]["state"] == "kept"
-    assert "Now on gateway-a" in page and ">60</td>" in page and ">90</td>" in page
-    assert "The current values on gateway-a will be lost" in page and f'name="seen" value="{"5" * 64}"' in page
+    assert answer.status_code == 409
+    assert waiting.quarantine[PEER_ID][0]["state"] == "kept"
+    assert "Now on gateway-a" in page
+    assert ">60</td>" in page
+    assert ">90</td>" in page
+    assert "The current values on gateway-a will be lost" in page
+    assert f'name="seen" value="{"5" * 64}"' in page
 
 
 def test_overwriting_needs_a_tick_of_its_own(client: Any, waiting: FakeAgent) -> None:
     waiting.conflict_of[1] = conflict_of()
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
     answer = client.post(f"{PAGE}/reapply", data=form)
-    assert answer.status_code == 409 and "Tick this" in answer.text
+    assert answer.status_code == 409
+    assert "Tick this" in answer.text
     assert not made(waiting)[-1]["overwrite"]
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID, "sure": "y"}).status_code == 409
     assert not made(waiting)[-1]["overwrite"], "a tick without having seen the conflict is none"
@@ -198,14 +219,18 @@ def test_a_row_that_changed_after_it_was_shown_is_shown_again(client: Any, waiti
     waiting.conflict_of[1] = conflict_of(seen="6" * 64)
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64, "sure": "y"}
     answer = client.post(f"{PAGE}/reapply", data=form)
-    assert answer.status_code == 409 and "6" * 64 in answer.text and waiting.quarantine[PEER_ID][0]["state"] == "kept"
+    assert answer.status_code == 409
+    assert "6" * 64 in answer.text
+    assert waiting.quarantine[PEER_ID][0]["state"] == "kept"
 
 
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
 def test_what_overwriting_cannot_mend_is_not_offered(client: Any, waiting: FakeAgent, kind: str) -> None:
     waiting.conflict_of[1] = conflict_of(kind)
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
-    assert answer.status_code == 409 and "Overwrite" not in answer.text and "Discard" in answer.text
+    assert answer.status_code == 409
+    assert "Overwrite" not in answer.text
+    assert "Discard" in answer.text
 
 
 def test_a_conflict_survives_its_way_over_the_socket() -> None:
@@ -221,7 +246,8 @@ def test_a_conflict_survives_its_way_over_the_socket() -> None:
 @pytest.mark.parametrize("path", ["/quarantine/reapply", "/quarantine/many", "/quarantine/many/stop", "/verify"])
 def test_nothing_changes_without_a_token(make_app: Any, waiting: FakeAgent, path: str) -> None:
     answer = make_app().test_client().post(PREFIX + path, data={"row_id": "1", "id": "1", "node": PEER_ID})
-    assert answer.status_code == 409 and "Nothing was done" in answer.text
+    assert answer.status_code == 409
+    assert "Nothing was done" in answer.text
     assert not {verb for verb, _arguments in waiting.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
 
 
@@ -293,8 +319,11 @@ def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed
         client.get(f"{PREFIX}/verify"),
     ]
     for answer in answers:
-        assert r"\u202eexe." in answer.text and "\u202e" not in answer.text and "\x1b" not in answer.text
-        assert "&lt;script&gt;" in answer.text and "<script>\n" not in answer.text
+        assert r"\u202eexe." in answer.text
+        assert "\u202e" not in answer.text
+        assert "\x1b" not in answer.text
+        assert "&lt;script&gt;" in answer.text
+        assert "<script>\n" not in answer.text
 
 
 # ---- exporting ----
@@ -306,11 +335,13 @@ def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAge
     formed.keep(OWN_ID, *rows)
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.headers["Content-Disposition"] == 'attachment; filename="quarantine.csv"'
-    assert answer.content_type.startswith("text/csv") and answer.headers["Cache-Control"] == "no-store"
+    assert answer.content_type.startswith("text/csv")
+    assert answer.headers["Cache-Control"] == "no-store"
     table = list(csv.DictReader(io.StringIO(answer.text)))
     assert [row["id"] for row in table] == [str(number) for number in range(1, 452)]
     assert json.loads(table[0]["new_row"])["code"] == "KX7-22Q"
-    assert table[6]["text"] == "'=1+1" and table[6]["note"] == "'@SUM(A1)"
+    assert table[6]["text"] == "'=1+1"
+    assert table[6]["note"] == "'@SUM(A1)"
 
 
 @pytest.mark.parametrize("guest", [HOSTILE, "Cy;=1+1;", "Di\t=1+1", " =1+1", '",=1+1,"', "Ed\r=1+1"])
@@ -332,7 +363,8 @@ def test_an_export_is_whole_though_a_page_of_it_was_refused_for_a_moment(
     """The agent refuses who asks too often, and the other gateway may be away for a second: half a file was given."""
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.text.EXPORT_RETRY_S", 0.0)
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 700)))
-    give, refused = formed.verb_quarantine, []
+    give = formed.verb_quarantine
+    refused = []
 
     def sometimes(**arguments: Any) -> Any:
         if arguments["after"] and arguments["after"] not in refused:
@@ -343,7 +375,8 @@ def test_an_export_is_whole_though_a_page_of_it_was_refused_for_a_moment(
     monkeypatch.setattr(formed, "verb_quarantine", sometimes)
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = answer.json if form == "json" else list(csv.DictReader(io.StringIO(answer.text)))
-    assert [int(row["id"]) for row in rows] == list(range(1, 700)) and len(refused) == 3
+    assert [int(row["id"]) for row in rows] == list(range(1, 700))
+    assert len(refused) == 3
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
@@ -383,4 +416,5 @@ def test_what_is_wrong_is_told_before_the_file_begins(client: Any, waiting: Fake
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
     waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
     answer = client.get(f"{PAGE}/export?format=csv")
-    assert answer.status_code == 502 and "Content-Disposition" not in answer.headers
+    assert answer.status_code == 502
+    assert "Content-Disposition" not in answer.headers

@@ -105,7 +105,8 @@ def test_the_check_calls_a_reboot_in_maintenance_a_warning(run, formed, own_faul
     [([UNKNOWN], [], f"Unknown. {UNKNOWN['text']}"), ([FAILED, UNKNOWN], [alarm("critical")], f"No. {FAILED['text']}")],
 )
 def test_the_command_answers_about_a_failover_as_the_page_does(run, client, formed, proofs, alarms, answer):
-    formed.readiness, formed.alarms = unready(*proofs), alarms
+    formed.readiness = unready(*proofs)
+    formed.alarms = alarms
     assert f"Would a failover work now? {answer}\n" in run("status").output
     assert f"</strong> {escape(answer)}</span>" in client.get(f"{PREFIX}/").text
 

@@ -64,16 +64,21 @@ def stands_by(agent: FakeAgent) -> None:
     agent.form()
     assert agent.settings is not None
     agent.settings["virtual_ips"].append({"address": "2001:db8::5/64", "port": "lan0"})
-    agent.role, agent.peer = "passive", {**peer_status(), "role": "active"}
+    agent.role = "passive"
+    agent.peer = {**peer_status(), "role": "active"}
 
 
 def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
     stands_by(agent)
     answer = host(app, refused()).post("/voucher", data={"count": 5})
-    assert answer.status_code == 409 and answer.headers["Cache-Control"] == "no-store"
-    assert "This gateway is passive" in answer.text and "Nothing was saved" in answer.text
-    assert 'href="http://10.0.0.100/"' in answer.text and 'href="http://[2001:db8::5]/"' in answer.text
-    assert "/network/cluster/static/cluster.css" in answer.text and "UPDATE voucher" not in answer.text
+    assert answer.status_code == 409
+    assert answer.headers["Cache-Control"] == "no-store"
+    assert "This gateway is passive" in answer.text
+    assert "Nothing was saved" in answer.text
+    assert 'href="http://10.0.0.100/"' in answer.text
+    assert 'href="http://[2001:db8::5]/"' in answer.text
+    assert "/network/cluster/static/cluster.css" in answer.text
+    assert "UPDATE voucher" not in answer.text
 
 
 @pytest.mark.parametrize("how", [{"json": {}}, {"headers": {"Accept": "application/json"}}])
@@ -81,7 +86,8 @@ def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
     stands_by(agent)
     answer = host(app, refused()).post("/voucher", **how)
     assert answer.status_code == 409
-    assert answer.json["error"]["code"] == "not_active" and answer.json["error"]["remedy"]
+    assert answer.json["error"]["code"] == "not_active"
+    assert answer.json["error"]["remedy"]
     assert answer.json["error"]["active"] == ["http://10.0.0.100/", "http://[2001:db8::5]/"]
 
 
@@ -102,7 +108,8 @@ def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, wher
         app.after_request(lambda _response: raise_(refused()))
     app.add_url_rule("/voucher", view_func=view)
     answer = app.test_client().get("/voucher")
-    assert answer.status_code == 409 and "This gateway is passive" in answer.text
+    assert answer.status_code == 409
+    assert "This gateway is passive" in answer.text
 
 
 def test_the_app_keeps_its_own_methods(make_app: Callable[..., Flask]) -> None:
@@ -138,16 +145,21 @@ def test_the_host_hears_of_a_refused_write(app: Flask, agent: FakeAgent) -> None
 
 def test_without_the_agent_it_is_said_without_a_link(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
-    assert answer.status_code == 409 and "This gateway is passive" in answer.text and "http://" not in answer.text
+    assert answer.status_code == 409
+    assert "This gateway is passive" in answer.text
+    assert "http://" not in answer.text
 
 
 def test_on_the_active_gateway_nobody_is_sent_elsewhere(app: Flask, formed: FakeAgent) -> None:
     text = host(app, refused()).post("/voucher").text
-    assert "Wait a few seconds" in text and "http://" not in text
+    assert "Wait a few seconds" in text
+    assert "http://" not in text
 
 
 def test_what_the_guard_refused_is_told_from_other_errors() -> None:
-    assert is_refusal(refused()) and is_refusal(DriverError(GUARD)) and is_refusal(OldDriverError(GUARD))
+    assert is_refusal(refused())
+    assert is_refusal(DriverError(GUARD))
+    assert is_refusal(OldDriverError(GUARD))
     assert not is_refusal(refused("cannot execute UPDATE in a read-only transaction"))
     assert not is_refusal(refused(sqlstate="23505"))
     assert not is_refusal(ValueError(GUARD))
@@ -168,13 +180,15 @@ def test_other_errors_go_where_they_went(make_app: Callable[..., Flask], kind: A
         app.register_error_handler(kind, lambda error: (f"the host's: {type(error).__name__}", 418))
     answer = host(app, OperationalError("SELECT 1", {}, DriverError("the server is gone", "57P01"))).get("/voucher")
     expected = (500, None) if kind is None else (418, "the host's: OperationalError")
-    assert answer.status_code == expected[0] and expected[1] in (None, answer.text)
+    assert answer.status_code == expected[0]
+    assert expected[1] in (None, answer.text)
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_the_hosts_own_handler_stays(tmp_path: Any, agent: FakeAgent, when: str) -> None:
     stands_by(agent)
-    app, cluster = Flask("firmware"), HSMXCluster(allow_unprotected=True)
+    app = Flask("firmware")
+    cluster = HSMXCluster(allow_unprotected=True)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
 
     def own(error: DBAPIError) -> Any:
@@ -215,12 +229,14 @@ def test_the_hosts_session_is_rolled_back_before_its_layout_reads(
 def test_a_layout_that_fails_does_not_hide_the_reason(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
     stands_by(agent)
     answer = host(make_app(HSMX_CLUSTER_BASE_TEMPLATE="missing.html"), refused()).post("/voucher")
-    assert answer.status_code == 409 and 'href="http://10.0.0.100/"' in answer.text
+    assert answer.status_code == 409
+    assert 'href="http://10.0.0.100/"' in answer.text
 
 
 def test_the_style_sheet_is_found_wherever_the_blueprint_is(tmp_path: Any, agent: FakeAgent) -> None:
     stands_by(agent)
-    app, cluster = Flask("firmware"), HSMXCluster(allow_unprotected=True, register_blueprint=False)
+    app = Flask("firmware")
+    cluster = HSMXCluster(allow_unprotected=True, register_blueprint=False)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
     cluster.init_app(app)
     assert "cluster.css" not in host(app, refused()).post("/voucher").text

@@ -13,7 +13,9 @@ from ..unit.conftest import world  # noqa: F401
 from ..unit.rehearsal.conftest import stage  # noqa: F401
 from .conftest import PREFIX
 
-PAGE, API, HEADERS = f"{PREFIX}/rehearsal", f"{PREFIX}/api/rehearsal", {"X-HSMX-Cluster": "1"}
+PAGE = f"{PREFIX}/rehearsal"
+API = f"{PREFIX}/api/rehearsal"
+HEADERS = {"X-HSMX-Cluster": "1"}
 
 
 @pytest.fixture
@@ -51,11 +53,13 @@ def test_one_press_leads_to_a_sheet_that_the_other_gateway_serves_too(pair, clie
     sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
     other = app_of("B").test_client()
     under_way = other.get(sheet)
-    assert "data-running" in under_way.text and 'http-equiv="refresh"' in under_way.text
+    assert "data-running" in under_way.text
+    assert 'http-equiv="refresh"' in under_way.text
     assert "Show the progress" in words(other.get(PAGE))
     pair.finish()
     for page in (other.get(sheet), other.get(f"{sheet}/live"), client.get(sheet)):
-        assert "data-running" not in page.text and page.text.count("<h1") == 1
+        assert "data-running" not in page.text
+        assert page.text.count("<h1") == 1
         for fact in ("Rehearsal 1 passed", "Who &lt;anna&gt;", "Active at the end A", "By ping, resolution"):
             assert fact in words(page)
     assert sheet in client.get(PAGE).text
@@ -66,8 +70,10 @@ def test_a_failure_is_shown_until_it_is_dismissed(pair, client):
     sheet = client.post(f"{PAGE}/begin").location
     pair.finish()
     shown = words(client.get(sheet))
-    assert "did not answer after the failover to B" in shown and "Give the role back to A done" in shown
-    assert "Check the services on B skipped" in shown and "More than" in shown
+    assert "did not answer after the failover to B" in shown
+    assert "Give the role back to A done" in shown
+    assert "Check the services on B skipped" in shown
+    assert "More than" in shown
     assert "Dismiss the alarm" in words(client.get(PAGE))
     assert "Dismiss the alarm" not in words(client.post(f"{PAGE}/dismiss", follow_redirects=True))
 
@@ -82,7 +88,8 @@ def test_it_is_stopped_by_a_button(pair, client):
 def test_an_obstacle_replaces_the_button(pair, client):
     pair.change_status("A", renewal={"kind": "firmware"})
     shown = words(client.post(f"{PAGE}/begin", follow_redirects=True))
-    assert "The rehearsal did not begin." in shown and "Begin the rehearsal" not in shown
+    assert "The rehearsal did not begin." in shown
+    assert "Begin the rehearsal" not in shown
 
 
 def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
@@ -91,14 +98,17 @@ def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
     form = {"day": "monday", "time": "03:30", "zone": "Asia/Tokyo"}
     for wrong in ({"day": "x"}, {"time": "24:00"}, {"zone": "Mars"}, {"zone": ""}):
         answer = client.post(f"{PAGE}/window", data=form | wrong)
-        assert answer.status_code == 422 and answer.text.count("aria-invalid") == 1
+        assert answer.status_code == 422
+        assert answer.text.count("aria-invalid") == 1
     client.post(f"{PAGE}/window", data=form)
     shown = words(app_of("B").test_client().get(PAGE))
-    assert "Every Monday at 03:30 (Asia/Tokyo), without failback." in shown and "Allowed by &lt;anna&gt;" in shown
+    assert "Every Monday at 03:30 (Asia/Tokyo), without failback." in shown
+    assert "Allowed by &lt;anna&gt;" in shown
     assert " checked" not in client.get(f"{PAGE}/window").text
     pair.world.cut = True
     shown = words(client.post(f"{PAGE}/window/off", follow_redirects=True))
-    assert "No weekly rehearsal is allowed." in shown and "does not have this change yet" in shown
+    assert "No weekly rehearsal is allowed." in shown
+    assert "does not have this change yet" in shown
 
 
 def test_changes_need_the_permission_and_a_token(pair, app_of):
@@ -126,7 +136,8 @@ def test_rest(pair, client):
     assert client.post(f"{API}/allow", json=window | {"time": "5"}, headers=HEADERS).status_code == 409
     assert client.post(f"{API}/allow", json=window, headers=HEADERS).json["delivered"]
     overview = client.get(API).json
-    assert overview["window"].items() >= window.items() and overview["sheets"][0]["id"] == begun["id"]
+    assert overview["window"].items() >= window.items()
+    assert overview["sheets"][0]["id"] == begun["id"]
 
 
 def test_command_line(pair, run, monkeypatch):
@@ -138,6 +149,7 @@ def test_command_line(pair, run, monkeypatch):
     assert "dismissed" in run("rehearsal", "dismiss").output
     assert "Every Sunday at 04:30 (UTC)" in run("rehearsal", "allow", "Sunday", "4:30", "--zone", "UTC").output
     listed = run("rehearsal", "status").output.splitlines()
-    assert "Failed" in listed[-2] and "Rehearsal 1 passed" in run("rehearsal", "show", listed[-1][:8]).output
+    assert "Failed" in listed[-2]
+    assert "Rehearsal 1 passed" in run("rehearsal", "show", listed[-1][:8]).output
     assert "No weekly" in run("rehearsal", "disallow").output
     assert "No rehearsal is under way" in run("rehearsal", "stop", code=1).output

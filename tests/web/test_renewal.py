@@ -34,8 +34,11 @@ def test_both_certificates_stand_side_by_side(client: Any, formed: FakeAgent) ->
         **{**vars(formed.renewing.facts[OWN_ID]), "certificate": certificate(0xAB, -1)}
     )
     shown = text(client)
-    assert "✕ expired" in shown and "19 days left" in shown and "wifi.hotel.example" in shown
-    assert "00:AB" in shown and "CN=Example CA" in shown
+    assert "✕ expired" in shown
+    assert "19 days left" in shown
+    assert "wifi.hotel.example" in shown
+    assert "00:AB" in shown
+    assert "CN=Example CA" in shown
 
 
 def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> None:
@@ -50,21 +53,27 @@ def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> N
         "reboot-next",
         "seen-next",
     ]
-    assert "Install the new certificate on gateway-b" in text(client) and "Fail over …" not in text(client)
+    assert "Install the new certificate on gateway-b" in text(client)
+    assert "Fail over …" not in text(client)
     formed.renewing.renew(PEER_ID)
     assert states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
     assert "Fail over …" in text(client)
     confirmation = client.get(PAGE + "/failover").text
-    assert "10.0.0.100" in confirmation and "data-moves" in confirmation
+    assert "10.0.0.100" in confirmation
+    assert "data-moves" in confirmation
     done = client.post(PAGE + "/failover")
-    assert done.status_code == 303 and done.location.endswith("/renewal") and formed.role == "passive"
+    assert done.status_code == 303
+    assert done.location.endswith("/renewal")
+    assert formed.role == "passive"
     assert states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
     assert "gateway-b is done, gateway-a is next" in text(client)
     formed.renewing.renew(OWN_ID)
     assert set(states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
-    assert "Done: both gateways serve their new certificates." in text(client) and "All steps are done." in text(client)
+    assert "Done: both gateways serve their new certificates." in text(client)
+    assert "All steps are done." in text(client)
     client.post(PAGE + "/end")
-    assert states(client) == [] and "Start" in text(client)
+    assert states(client) == []
+    assert "Start" in text(client)
 
 
 @pytest.mark.parametrize(
@@ -80,25 +89,29 @@ def test_what_stands_in_the_way_is_said_and_no_fail_over_offered(
 ) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID, **changes)
-    assert said in text(client) and "Fail over …" not in text(client)
+    assert said in text(client)
+    assert "Fail over …" not in text(client)
 
 
 def test_no_fail_over_is_offered_while_the_other_one_is_not_ready(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID)
     formed.alarms.append({"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1})
-    assert "Not yet: a failover would not work now." in text(client) and "Fail over …" not in text(client)
+    assert "Not yet: a failover would not work now." in text(client)
+    assert "Fail over …" not in text(client)
 
 
 def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
     shown = text(client)
-    assert "5.3.0 (previously 5.2.03)" in shown and "use protocol 4 for now" in shown
+    assert "5.3.0 (previously 5.2.03)" in shown
+    assert "use protocol 4 for now" in shown
     formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
         **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
     )
-    assert "versions are incompatible" in text(client) and "Fail over …" not in text(client)
+    assert "versions are incompatible" in text(client)
+    assert "Fail over …" not in text(client)
 
 
 def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent) -> None:
@@ -110,14 +123,16 @@ def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent)
 
 
 def test_both_are_looked_at_by_a_button(client: Any, formed: FakeAgent) -> None:
-    assert client.post(PAGE + "/look").status_code == 303 and ("renewal_look", {}) in formed.calls
+    assert client.post(PAGE + "/look").status_code == 303
+    assert ("renewal_look", {}) in formed.calls
     assert "Both certificates have been checked" in text(client)
 
 
 def test_a_refusal_of_the_agent_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.refusals["renewal_begin"] = RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS.")
     answer = client.post(PAGE + "/begin", data={"kind": "certificate"})
-    assert answer.status_code == 409 and "Set HSMX_CLUSTER_HTTPS." in answer.text
+    assert answer.status_code == 409
+    assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
 def test_the_page_of_the_cluster_points_to_it(client: Any, formed: FakeAgent) -> None:
@@ -127,14 +142,17 @@ def test_the_page_of_the_cluster_points_to_it(client: Any, formed: FakeAgent) ->
 
 
 def test_alone_there_is_nothing_to_begin(client: Any, agent: FakeAgent) -> None:
-    assert "Begin" not in text(client) and "gateway-a" in text(client)
+    assert "Begin" not in text(client)
+    assert "gateway-a" in text(client)
 
 
 def test_the_command_line_does_the_same(run: Callable[..., Result], formed: FakeAgent) -> None:
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
     formed.renewing.renew(PEER_ID)
     said = run("renewal", "status", "--look").output
-    assert "▶ Fail over to gateway-b" in said and "flask cluster failover" in said and "✓ 19 days left" not in said
+    assert "▶ Fail over to gateway-b" in said
+    assert "flask cluster failover" in said
+    assert "✓ 19 days left" not in said
     assert json.loads(run("renewal", "status", "--json").output)["may_fail_over"] is True
     assert "has ended" in run("renewal", "end").output
     run("renewal", "begin", "nonsense", code=2)
@@ -153,7 +171,8 @@ def test_the_agent_is_told_where_https_is(make_app: Callable[..., Any], where: s
 
 
 def test_rest(client: Any, formed: FakeAgent) -> None:
-    api, headers = PREFIX + "/api/renewal", {"X-HSMX-Cluster": "1"}
+    api = PREFIX + "/api/renewal"
+    headers = {"X-HSMX-Cluster": "1"}
     assert client.get(api).json["kind"] is None
     assert client.post(api + "/begin", json={"kind": "extension"}, headers=headers).json["kind"] == "extension"
     assert client.post(api + "/look", json={}, headers=headers).json["steps"][0]["key"] == "install"

@@ -54,9 +54,11 @@ def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]
     """Gateway A answers on the control socket. It has no heartbeat loop, so the rest of its status is a fake's."""
     without_real_links(monkeypatch)
     with in_memory() as root:
-        world, fake = World(root), FakeAgent()
+        world = World(root)
+        fake = FakeAgent()
         world.form(), fake.form()
-        service, heads = world.a.service, world.a.store.heads
+        service = world.a.service
+        heads = world.a.store.heads
         monkeypatch.setattr(
             service, "status", lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())}
         )
@@ -88,16 +90,22 @@ def unconfirmed(world: World) -> Any:
 def test_review_save_and_confirm(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**MOVED, "action": "review"})
     assert "you have 60 s to confirm" in text(review)
-    assert "Start-up delay 3 s → 9 s" in text(review) and "Heartbeat" not in text(review) and hold_s(world.a) == 3
+    assert "Start-up delay 3 s → 9 s" in text(review)
+    assert "Heartbeat" not in text(review)
+    assert hold_s(world.a) == 3
     assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden(review), "action": "edit"}).text
     client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
-    assert hold_s(world.b) == 9 and unconfirmed(world)["within_s"] == 60
+    assert hold_s(world.b) == 9
+    assert unconfirmed(world)["within_s"] == 60
     for path in ("/", "/revisions", "/networks"):
         page = client.get(PREFIX + path)
-        assert "Keep the new settings?" in text(page) and "saved by anna <i>" in text(page)
+        assert "Keep the new settings?" in text(page)
+        assert "saved by anna <i>" in text(page)
     done = client.post(f"{PREFIX}/revisions/confirm", data=hidden(page), follow_redirects=True)
-    assert done.request.path == f"{PREFIX}/networks" and "Revision 3 is confirmed" in text(done)
-    assert "Keep the new settings?" not in text(done) and unconfirmed(world) is None
+    assert done.request.path == f"{PREFIX}/networks"
+    assert "Revision 3 is confirmed" in text(done)
+    assert "Keep the new settings?" not in text(done)
+    assert unconfirmed(world) is None
 
 
 def test_the_banner_polls_the_trial_alone(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,9 +118,11 @@ def test_the_banner_polls_the_trial_alone(client: Any, world: World, monkeypatch
 
 def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: Any, run: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
-    assert "3 s → 9 s" in text(review) and "to confirm" not in text(review)
+    assert "3 s → 9 s" in text(review)
+    assert "to confirm" not in text(review)
     client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
-    assert hold_s(world.b) == 9 and unconfirmed(world) is None
+    assert hold_s(world.b) == 9
+    assert unconfirmed(world) is None
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "3"}).status_code == 303
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "2"}).status_code == 409
     assert client.post(f"{PREFIX}/api/settings/confirm", json={}, headers=API).json == {
@@ -121,9 +131,11 @@ def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: 
     }
     assert run("settings", "confirm").output == "Revision 3 is confirmed and stays in force.\n"
     review = client.get(f"{PREFIX}/revisions/2")
-    assert "9 s → 3 s" in text(review) and "to confirm" not in text(review)
+    assert "9 s → 3 s" in text(review)
+    assert "to confirm" not in text(review)
     client.post(f"{PREFIX}/revisions/2", data=hidden(review))
-    assert hold_s(world.b) == 3 and unconfirmed(world) is None
+    assert hold_s(world.b) == 3
+    assert unconfirmed(world) is None
 
 
 def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, world: World) -> None:
@@ -131,18 +143,21 @@ def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, 
     for revision, path in enumerate(("syslog", "target/log", "target/log/remove"), 2):
         data = {**typed, "repeat_min": str(revision), "base_revision": str(revision), "action": "try"}
         page = client.post(f"{PREFIX}/notifications/{path}", data=data, follow_redirects=True)
-        assert f"Saved as revision {revision + 1}" in text(page) and unconfirmed(world) is None
+        assert f"Saved as revision {revision + 1}" in text(page)
+        assert unconfirmed(world) is None
 
 
 def test_a_plain_post_saves_for_good(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
-    assert hold_s(world.b) == 9 and unconfirmed(world) is None
+    assert hold_s(world.b) == 9
+    assert unconfirmed(world) is None
 
 
 @pytest.mark.parametrize("action", ["preview", "review", "try"])
 def test_the_new_address_is_linked_if_the_own_one_goes(client: Any, world: World, action: str) -> None:
     page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")
-    assert f"You are connected through {LAN_ADDRESS}" in text(page) and hold_s(world.a) == 3
+    assert f"You are connected through {LAN_ADDRESS}" in text(page)
+    assert hold_s(world.a) == 3
     assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
 
 
@@ -151,7 +166,8 @@ def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: 
     page = client.get(f"{PREFIX}/revisions", base_url="http://10.0.0.111")
     assert f'data-back="http://{LAN_ADDRESS}{PREFIX}/"' in page.text
     undone = client.post(f"{PREFIX}/revisions/revert", data={"revision": "3", "next": "//elsewhere.example/"})
-    assert undone.location == f"{PREFIX}/" and hold_s(world.b) == 3
+    assert undone.location == f"{PREFIX}/"
+    assert hold_s(world.b) == 3
 
 
 @pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
@@ -170,13 +186,16 @@ def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: 
     page = client.post(
         f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name}, follow_redirects=True
     )
-    assert formed.revision == 2 and "cannot undo a change automatically" in text(page)
+    assert formed.revision == 2
+    assert "cannot undo a change automatically" in text(page)
 
 
 def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     listed = text(client.get(f"{PREFIX}/revisions"))
-    assert "Saved by anna <i> on A" in listed and "3 s → 9 s" in listed and "from before B joined" in listed
+    assert "Saved by anna <i> on A" in listed
+    assert "3 s → 9 s" in listed
+    assert "from before B joined" in listed
     assert listed.count("Go back to this one") == 1
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert "Go back to" not in text(viewer.get(f"{PREFIX}/revisions"))
@@ -184,7 +203,8 @@ def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -
     review = client.get(f"{PREFIX}/revisions/2")
     assert "9 s → 3 s" in text(review)
     client.post(f"{PREFIX}/revisions/2", data=hidden(review))
-    assert hold_s(world.b) == 3 and unconfirmed(world)["revision"] == 4
+    assert hold_s(world.b) == 3
+    assert unconfirmed(world)["revision"] == 4
     assert client.post(f"{PREFIX}/revisions/2", data=hidden(review)).status_code == 409
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
@@ -193,28 +213,33 @@ def test_rest(client: Any, world: World) -> None:
     def post(path: str, **body: Any) -> Any:
         return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
 
-    settings, saved = client.get(f"{PREFIX}/api/settings").json["settings"], []
+    settings = client.get(f"{PREFIX}/api/settings").json["settings"]
+    saved = []
     settings["advanced"]["boot_hold_s"] = 9
     with signals.settings_saved.connected_to(lambda _app, revision: saved.append(revision)):
         assert post("settings", settings=settings, base_revision=2, dry_run=True).json["differences"]
         assert post("settings", settings=settings, base_revision=2, confirm_within_s=9).status_code == 409
         assert post("settings", settings=settings, base_revision=2, confirm_within_s=90).json["unconfirmed"]
-    assert saved == [3] and post("settings/confirm").json == {"revision": 3, "delivered": True}
+    assert saved == [3]
+    assert post("settings/confirm").json == {"revision": 3, "delivered": True}
     assert client.get(f"{PREFIX}/api/revisions?limit=1").json["revisions"][0]["user"] == "anna <i>"
-    assert post("revisions/restore", revision=2).json["revision"] == 4 and unconfirmed(world) is None
+    assert post("revisions/restore", revision=2).json["revision"] == 4
+    assert unconfirmed(world) is None
 
 
 def test_command_line(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SUDO_USER", "carla")
     assert "Start-up delay: 3 s -> 9 s" in run("settings", "--set", "boot_hold_s=9", "--dry-run").output
     assert "settings confirm" in run("settings", "--set", "boot_hold_s=9", "--confirm-within", "2min").output
-    assert unconfirmed(world)["within_s"] == 120 and "saved by carla" in run("settings").output
+    assert unconfirmed(world)["within_s"] == 120
+    assert "saved by carla" in run("settings").output
     assert "Revision 3 is confirmed" in run("settings", "confirm").output
     assert "Revision 3 (in force)" in run("settings", "revisions").output
     run("settings", "restore", "2", "--confirm-within", "60")
     assert hold_s(world.b) == 3
     run("settings", "revert")
-    assert hold_s(world.b) == 9 and '"refused"' in run("settings", "revert", "--json", code=1).output
+    assert hold_s(world.b) == 9
+    assert '"refused"' in run("settings", "revert", "--json", code=1).output
     run("settings", "--dry-run", code=2)
 
 
@@ -238,7 +263,8 @@ def test_an_alias_that_goes_is_followed_by_the_virtual_ip_of_its_interface() -> 
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
     found = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
-    assert found["10.1.0.89"] == "10.1.0.100" and len(found) == differences.MAX_MOVES
+    assert found["10.1.0.89"] == "10.1.0.100"
+    assert len(found) == differences.MAX_MOVES
 
 
 def save_targets(world: World, *targets: Target) -> None:
@@ -254,7 +280,8 @@ def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], 
         answer = viewer.get(f"{PREFIX}/{path}")
         assert answer.status_code == 200 and "s3cret" not in answer.text, path
     listed = text(viewer.get(f"{PREFIX}/revisions"))
-    assert "https://chat.example/…" in listed and listed.count("URL path of chat •••••• → changed") == 2
+    assert "https://chat.example/…" in listed
+    assert listed.count("URL path of chat •••••• → changed") == 2
     assert "s3cret" not in client.get(f"{PREFIX}/revisions/3").text
     assert 'value="https://chat.example/s3cret-3"' in client.get(f"{PREFIX}/notifications/target/chat").text
 
@@ -266,7 +293,8 @@ def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], fo
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("conflict", "api/settings"):
         shown = viewer.get(f"{PREFIX}/{path}").text
-        assert "https://chat.example/" in shown and "s3cret" not in shown
+        assert "https://chat.example/" in shown
+        assert "s3cret" not in shown
 
 
 def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Callable[..., Flask], world: World) -> None:
@@ -284,7 +312,8 @@ def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Call
 
 def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/pppoe", data={**FIBRE, "base_revision": "2", "action": "review"})
-    assert "Enter the password again" in text(review) and "s3cret" not in review.text
+    assert "Enter the password again" in text(review)
+    assert "s3cret" not in review.text
     client.post(f"{PREFIX}/pppoe", data={**hidden(review), "password": "s3cret", "action": "apply"})
     assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"
 
@@ -307,7 +336,8 @@ def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
             "base_revision": world.a.service.settings()["revision"],
         }
         page = client.post(f"{PREFIX}/{path}", data=data, follow_redirects=True)
-        assert "Keep the new settings?" in text(page) and unconfirmed(world)["within_s"] == 60
+        assert "Keep the new settings?" in text(page)
+        assert unconfirmed(world)["within_s"] == 60
         return {"revision": unconfirmed(world)["revision"]}
 
     client.post(f"{PREFIX}/revisions/confirm", data=press("pppoe", "Add", "pppoe", FIBRE))
@@ -316,14 +346,16 @@ def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
         trial = press("pppoe/fibre", label, path, {**FIBRE, "password": "another"})
         assert in_force() != (added,)
         client.post(f"{PREFIX}/revisions/revert", data=trial)
-        assert in_force() == (added,) and added.password == "s3cret"
+        assert in_force() == (added,)
+        assert added.password == "s3cret"
 
 
 def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: World, tmp_path: Path) -> None:
     def post(address: str, **how: Any) -> Any:
         return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
 
-    assert post("10.0.0.7").json["revision"] == 3 and unconfirmed(world) is None
+    assert post("10.0.0.7").json["revision"] == 3
+    assert unconfirmed(world) is None
     assert post("10.0.0.8", confirm_within_s=0).status_code == 409
     assert post("10.0.0.8", confirm_within_s=600).json["unconfirmed"]["revision"] == 4
     run("settings", "revert")

@@ -92,7 +92,8 @@ STATES: dict[str, tuple[Json, str, str]] = {
 def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: FakeAgent, state: str) -> None:
     formed.services, kind, text = STATES[state]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["services"]
-    assert text in unescape(re.sub("<.*?>", "", part)) and f"hsmx-message hsmx-{kind}" in part
+    assert text in unescape(re.sub("<.*?>", "", part))
+    assert f"hsmx-message hsmx-{kind}" in part
     assert "<ended>" not in part
     assert text in unescape(re.sub("<.*?>", "", client.get(PREFIX + "/").text))
     assert text in app.test_cli_runner().invoke(args=["cluster", "services"]).output

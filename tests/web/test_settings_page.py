@@ -103,7 +103,8 @@ def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
 
 
 def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> None:
-    formed.role, formed.peer = "passive", {**peer_status(), "role": "active"}
+    formed.role = "passive"
+    formed.peer = {**peer_status(), "role": "active"}
     assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
 
 
@@ -126,8 +127,12 @@ def test_alarms_and_cut_cables(client: Any, formed: FakeAgent) -> None:
         {"key": "cut", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Plug it in.", "since_s": 61}
     ]
     page = client.get(PREFIX + "/").text
-    assert "The sync cable is cut." in page and "Plug it in." in page and "1 min 1 s" in page
-    assert "no carrier on sync0" in page and "hsmx-line-down" in page and "✕" in page
+    assert "The sync cable is cut." in page
+    assert "Plug it in." in page
+    assert "1 min 1 s" in page
+    assert "no carrier on sync0" in page
+    assert "hsmx-line-down" in page
+    assert "✕" in page
 
 
 def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> None:
@@ -136,14 +141,17 @@ def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> N
     formed.ports.append(port("x'\"><b>{0}"))
     texts = [client.get(PREFIX + path).text for path in ("/", "/failover")]
     for text in [*texts, *client.get(PREFIX + "/status.json?parts=1").json["parts"].values()]:
-        assert "<script>alert" not in text and "'\"><b>" not in text
+        assert "<script>alert" not in text
+        assert "'\"><b>" not in text
 
 
 def test_ports_are_those_that_exist(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
-    assert offered and re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "sync0", "back0", "spare0"]
-    assert "No address yet: spare0." in page and 'href="/network/settings"' in page
+    assert offered
+    assert re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "sync0", "back0", "spare0"]
+    assert "No address yet: spare0." in page
+    assert 'href="/network/settings"' in page
 
 
 def test_agent_absent(client: Any) -> None:
@@ -181,7 +189,8 @@ def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
     formed.delivered = False
     save(client)
     page = client.get(PREFIX + "/").text
-    assert "It gets the settings automatically" in page and "does not have the latest settings yet" in page
+    assert "It gets the settings automatically" in page
+    assert "does not have the latest settings yet" in page
     formed.alarms = [
         {
             "key": "settings_unfit",
@@ -192,7 +201,8 @@ def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
         }
     ]
     page = client.get(PREFIX + "/").text
-    assert "They do not fit gateway-b." in page and "as soon as it is reachable" not in page
+    assert "They do not fit gateway-b." in page
+    assert "as soon as it is reachable" not in page
 
 
 FIELD_CHECKS = [
@@ -240,7 +250,8 @@ def test_field_checks_lose_nothing(client: Any, formed: FakeAgent, name: str, te
     assert message in messages(answer.text, name)
     assert value(answer.text, name) == text
     assert value(answer.text, "vip1-address") == "10.0.0.77/24"
-    assert "<script>" not in answer.text and "<img" not in answer.text
+    assert "<script>" not in answer.text
+    assert "<img" not in answer.text
     assert "propose" not in dict(formed.calls)
 
 
@@ -294,7 +305,8 @@ def test_second_virtual_ip_alone_is_found(client: Any, formed: FakeAgent) -> Non
 def test_refused_by_the_agent(client: Any, formed: FakeAgent) -> None:
     formed.refusals["propose"] = PeerUnavailable("gateway-b did not confirm.", "Try again.")
     answer = save(client, heartbeat_ms="150")
-    assert answer.status_code == 502 and "gateway-b did not confirm." in answer.text
+    assert answer.status_code == 502
+    assert "gateway-b did not confirm." in answer.text
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
@@ -305,8 +317,10 @@ def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
     }
     formed.revision = 7
     answer = save(client)
-    assert answer.status_code == 409 and "The settings were changed while you were typing" in answer.text
-    assert "10.0.0.200/24 on lan0" in answer.text and "≠" in answer.text
+    assert answer.status_code == 409
+    assert "The settings were changed while you were typing" in answer.text
+    assert "10.0.0.200/24 on lan0" in answer.text
+    assert "≠" in answer.text
     assert value(answer.text, "vip0-address") == "10.0.0.100/24"
     assert value(answer.text, "base_revision") == "7"
     assert save(client, base_revision="7").status_code == 303
@@ -320,7 +334,8 @@ def test_hostile_base_revision(client: Any, formed: FakeAgent, revision: str) ->
 
 def test_check_without_saving(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
-    assert "Both clocks agree." in answer.text and value(answer.text, "heartbeat_ms") == "150"
+    assert "Both clocks agree." in answer.text
+    assert value(answer.text, "heartbeat_ms") == "150"
     formed.findings = [Finding("virtual_ip_in_use", "In use.", "Choose another.", "virtual_ips.0.address")]
     answer = save(client, action="check")
     assert "In use." in messages(answer.text, "vip0-address")
@@ -330,7 +345,8 @@ def test_check_without_saving(client: Any, formed: FakeAgent) -> None:
 def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
-    assert answer.status_code == REDIRECT and answer.location.endswith("/leave")
+    assert answer.status_code == REDIRECT
+    assert answer.location.endswith("/leave")
     assert formed.settings is not None
 
 
@@ -345,8 +361,10 @@ def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAge
         sync__mine__address="192.168.254.2/30",
         sync__other__address="192.168.254.1/30",
     )
-    assert answer.status_code == 409 and "propose" not in dict(formed.calls)
-    assert "gateway-a answers at this address now" in answer.text and value(answer.text, "node") == "a" * 32
+    assert answer.status_code == 409
+    assert "propose" not in dict(formed.calls)
+    assert "gateway-a answers at this address now" in answer.text
+    assert value(answer.text, "node") == "a" * 32
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
@@ -410,7 +428,8 @@ def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
-    assert answer.status_code == 502 and answer.json["error"]["message"] == "gateway-b does not answer."
+    assert answer.status_code == 502
+    assert answer.json["error"]["message"] == "gateway-b does not answer."
 
 
 # ---- actions ----
@@ -418,7 +437,8 @@ def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None
 
 def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/failover").text
-    assert "gateway-a releases 10.0.0.100" in page and "gateway-b takes over 10.0.0.100" in page
+    assert "gateway-a releases 10.0.0.100" in page
+    assert "gateway-b takes over 10.0.0.100" in page
     assert client.post(PREFIX + "/failover").status_code == 303
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
@@ -426,7 +446,8 @@ def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
 def test_fail_over_refused(client: Any, formed: FakeAgent) -> None:
     formed.peer = None
     answer = client.post(PREFIX + "/failover")
-    assert answer.status_code == 409 and "There is nobody to fail over to." in answer.text
+    assert answer.status_code == 409
+    assert "There is nobody to fail over to." in answer.text
 
 
 def test_maintenance(client: Any, formed: FakeAgent) -> None:
@@ -449,7 +470,8 @@ def test_leave(client: Any, formed: FakeAgent) -> None:
 
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
 def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, progress: Any, warned: bool) -> None:
-    formed.role, formed.data = "passive", following_status(copying=True, **progress)
+    formed.role = "passive"
+    formed.data = following_status(copying=True, **progress)
     assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned
     client.post(PREFIX + "/leave")
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
@@ -458,12 +480,14 @@ def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, p
 def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: Any, formed: FakeAgent) -> None:
     formed.peer["role"] = "unknown"
     page = unescape(client.get(PREFIX + "/leave").text)
-    assert "If it is off, no gateway answers on 10.0.0.100 any more" in page and "continues alone" not in page
+    assert "If it is off, no gateway answers on 10.0.0.100 any more" in page
+    assert "continues alone" not in page
     assert f'href="{PREFIX}/replace"' in page
 
 
 def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent) -> None:
-    formed.role, formed.peer = "standalone", None
+    formed.role = "standalone"
+    formed.peer = None
     formed.alarms = [
         {
             "key": "settings_not_in_force",
@@ -474,7 +498,8 @@ def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent)
         }
     ]
     page = unescape(client.get(PREFIX + "/").text)
-    assert "The cluster settings are not in force on this gateway" in page and "There is no port lan0." in page
+    assert "The cluster settings are not in force on this gateway" in page
+    assert "There is no port lan0." in page
     for text in ("joined yet", "when the other gateway has joined", "✓ healthy"):
         assert text not in page
     assert "tried again every few seconds" in page
@@ -486,7 +511,9 @@ def test_conflict(client: Any, formed: FakeAgent) -> None:
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     assert "Compare the settings" in client.get(PREFIX + "/").text
     page = client.get(PREFIX + "/conflict").text
-    assert "100 ms" in page and "250 ms" in page and page.count("≠") == 1
+    assert "100 ms" in page
+    assert "250 ms" in page
+    assert page.count("≠") == 1
     assert client.post(PREFIX + "/conflict", data={"keep": "both"}).status_code == 409
     assert client.post(PREFIX + "/conflict", data={"keep": "theirs"}).status_code == 303
     assert formed.settings == theirs

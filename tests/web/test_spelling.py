@@ -17,20 +17,26 @@ ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at i
 
 
 def test_the_page_shows_what_it_will_add(client: FlaskClient, formed: FakeAgent) -> None:
-    url, data = f"{PREFIX}/networks/add/list", {"list-base_revision": "1", "list-lines": TABLE}
+    url = f"{PREFIX}/networks/add/list"
+    data = {"list-base_revision": "1", "list-lines": TABLE}
     page = client.post(url, data={**data, "preview": "1"}).text
     for text in ("2 IP aliases will be added", "10.0.0.8/24", ">&lt;web&gt;</td>", "“Hotel”", "“Owner” is ignored"):
         assert text in page
     assert "aliases" not in held(formed)
-    assert client.post(url, data=data).status_code == 303 and held(formed)["aliases"] == ROWS
+    assert client.post(url, data=data).status_code == 303
+    assert held(formed)["aliases"] == ROWS
     again = client.post(url, data={**data, "preview": "1"})
-    assert again.status_code == 422 and "Line 3: 10.0.0.8 is entered twice" in again.text
+    assert again.status_code == 422
+    assert "Line 3: 10.0.0.8 is entered twice" in again.text
 
 
 def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
-    assert "10.0.0.8/24" in result.stdout and "“Owner”" in result.stderr and "aliases" not in held(formed)
-    assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0 and held(formed)["aliases"] == ROWS
+    assert "10.0.0.8/24" in result.stdout
+    assert "“Owner”" in result.stderr
+    assert "aliases" not in held(formed)
+    assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0
+    assert held(formed)["aliases"] == ROWS
     assert "Line 3: 10.0.0.8 is entered twice" in run(app, "import-aliases", "-", text=TABLE).stderr
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
@@ -55,9 +61,12 @@ def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, form
 def test_times_have_units(app: Flask, formed: FakeAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
-    assert held(formed)["advanced"]["heartbeat_ms"] == 200 and dict(formed.calls)["maintenance"]["duration_s"] == 7200
+    assert held(formed)["advanced"]["heartbeat_ms"] == 200
+    assert dict(formed.calls)["maintenance"]["duration_s"] == 7200
     with app.test_request_context():
         form = SettingsForm(MultiDict({"heartbeat_ms": "0.2 s", "lease_s": "2500ms"}))
         form.validate()
-        assert form.heartbeat_ms.data == 200 and 'type="text"' in form.heartbeat_ms()
-        assert "2 or 3" in form.lease_s.errors[0] and 'value="2500ms"' in form.lease_s()
+        assert form.heartbeat_ms.data == 200
+        assert 'type="text"' in form.heartbeat_ms()
+        assert "2 or 3" in form.lease_s.errors[0]
+        assert 'value="2500ms"' in form.lease_s()

@@ -21,7 +21,8 @@ def test_a_list(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
     assert post(viewer, "aliases", lines=TABLE).status_code == 403
     assert post(client, "aliases", lines=TABLE, dry_run=True).json["aliases"] == [{**row, "line": 3} for row in ROWS]
     assert "aliases" not in held(formed)
-    assert post(client, "aliases", lines=TABLE).json["revision"] == 2 and held(formed)["aliases"] == ROWS
+    assert post(client, "aliases", lines=TABLE).json["revision"] == 2
+    assert held(formed)["aliases"] == ROWS
 
 
 def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
@@ -33,11 +34,13 @@ def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
     ]
     wanted["routes"] = [{"destination": "10.77.0.0 255.255.0.0", "via": "\u00a010.0.0.9"}]
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
-    assert held(formed)["aliases"] == ROWS and held(formed)["advanced"]["heartbeat_ms"] == 200
+    assert held(formed)["aliases"] == ROWS
+    assert held(formed)["advanced"]["heartbeat_ms"] == 200
     assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
     wanted["aliases"][1]["port"] = "back0"
     (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
-    assert finding["field"] == "aliases.1.address" and "Two interfaces" in finding["text"]
+    assert finding["field"] == "aliases.1.address"
+    assert "Two interfaces" in finding["text"]
 
 
 def test_a_range_in_the_settings(client: FlaskClient, formed: FakeAgent) -> None:

@@ -75,7 +75,9 @@ def test_a_cut_sync_link_and_a_hold_ask_for_the_cable(client: Any, formed: FakeA
     formed.paths_down = {"sync"}
     assert filled(client) == ["Reconnect the sync cable"]
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
-    formed.role, formed.phase, formed.peer = "passive", "holding", {**peer_status(), "role": "unknown"}
+    formed.role = "passive"
+    formed.phase = "holding"
+    formed.peer = {**peer_status(), "role": "unknown"}
     assert filled(client) == ["Reconnect the sync cable"]
     assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
 
@@ -132,18 +134,21 @@ def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> No
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
         for topic in {*alarms.TOPICS.values(), alarms.topic("of_a_later_version")}:
-            assert words.step(topic, status) and place(topic, status).startswith(PREFIX)
+            assert words.step(topic, status)
+            assert place(topic, status).startswith(PREFIX)
 
 
 def test_the_tabs(client: Any, formed: FakeAgent) -> None:
     status = client.get(PREFIX + "/").text
-    assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S) and "hsmx-hero" in status
+    assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S)
+    assert "hsmx-hero" in status
     for answer in (
         client.get(PREFIX + "/?tab=settings"),
         client.get(PREFIX + "/?read_back=1"),
         client.post(PREFIX + "/", data={"action": "save"}),
     ):
-        assert "<div hidden>" not in answer.text and "hsmx-hero" not in answer.text
+        assert "<div hidden>" not in answer.text
+        assert "hsmx-hero" not in answer.text
         assert texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 
 
@@ -172,7 +177,9 @@ def test_a_poll_brings_the_news(client: Any, formed: FakeAgent) -> None:
     formed.verb_failover()
     answer = client.get(f"{PREFIX}/status.json?seen={seen}", headers={"Accept-Encoding": "gzip"})
     news = json.loads(gzip.decompress(answer.data))
-    assert news["version"] != seen and news["active"] == PEER_ID and "gateway-b is active" in news["parts"]["headline"]
+    assert news["version"] != seen
+    assert news["active"] == PEER_ID
+    assert "gateway-b is active" in news["parts"]["headline"]
 
 
 def test_a_poll_without_an_agent(client: Any) -> None:
@@ -197,7 +204,8 @@ def test_maintenance_is_still_begun_after_the_role_has_moved(client: Any, formed
 def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
     for _ in range(2):
         answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})
-    assert formed.role == "passive" and [verb for verb, _ in formed.calls].count("failover") == 1
+    assert formed.role == "passive"
+    assert [verb for verb, _ in formed.calls].count("failover") == 1
     stranger = client.application.test_client()  # it has no session, and so no flashed message
     assert texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
 
@@ -210,7 +218,9 @@ def test_without_script_the_answer_comes_before_the_move(
     formed.refusals = {"failover": RequestRefused("No.")} if refused else {}
     answer = client.post(PREFIX + "/failover", data={"active": OWN_ID}, base_url="http://10.0.0.100", buffered=False)
     body = next(chunks := iter(answer.response))
-    assert len(body) == answer.content_length and b"gateway-b is taking over" in body and formed.role == "active"
+    assert len(body) == answer.content_length
+    assert b"gateway-b is taking over" in body
+    assert formed.role == "active"
     assert not list(chunks)
     answer.close()
     (said,) = texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
@@ -257,10 +267,13 @@ def test_a_remedy_shows_its_command_as_code_and_no_markup(client: Any, formed: F
 
 
 def test_the_headline_does_not_repeat_the_alarms(formed: FakeAgent) -> None:
-    formed.role, formed.phase = "passive", "waiting"
+    formed.role = "passive"
+    formed.phase = "waiting"
     formed.health = [{"key": "no_carrier_0", "text": "no carrier"}]
     status = formed.verb_status() | {"readiness": {"proofs": []}}
     phase = status["node"]["phase_text"]
-    assert phase in words.details(status) and words.faults(status) == ["gateway-a: no carrier"]
+    assert phase in words.details(status)
+    assert words.faults(status) == ["gateway-a: no carrier"]
     status["alarms"] = [alarm("hold", "critical", phase, ""), alarm("carrier_lan0", "critical", "No carrier.", "")]
-    assert phase not in words.details(status) and not words.faults(status)
+    assert phase not in words.details(status)
+    assert not words.faults(status)

@@ -46,10 +46,13 @@ def states(agent: FakeAgent) -> list[str]:
 
 def test_it_says_what_it_will_do_first(client: Any, waiting: FakeAgent) -> None:
     page = shown(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
-    assert "Discard 2 changes?" in page and "voucher 8841 created" in page and "Written on gateway-b" in page
+    assert "Discard 2 changes?" in page
+    assert "voucher 8841 created" in page
+    assert "Written on gateway-b" in page
     assert not swept(waiting)
     answer = client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": ["1", "2"], "upto": "0"})
-    assert answer.status_code == 303 and states(waiting) == ["discarded", "discarded", "kept"]
+    assert answer.status_code == 303
+    assert states(waiting) == ["discarded", "discarded", "kept"]
     assert "2 changes were discarded." in shown(client, answer.location)
 
 
@@ -58,27 +61,35 @@ def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any,
     assert "All pages of this list: 2 changes" in page
     path = page.split('">Discard all')[0].rpartition('href="')[2]
     page = shown(client, path)
-    assert "Discard 2 changes?" in page and "<dd>public.voucher</dd>" in page and 'name="upto" value="3"' in page
+    assert "Discard 2 changes?" in page
+    assert "<dd>public.voucher</dd>" in page
+    assert 'name="upto" value="3"' in page
     waiting.keep(PEER_ID, kept_row(4))
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
     assert states(waiting) == ["discarded", "discarded", "kept", "kept"]
     page = shown(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
-    assert "Apply 1 change again?" in page and "<dt>Resync:</dt>" in page and f'name="batch" value="{BATCH}"' in page
+    assert "Apply 1 change again?" in page
+    assert "<dt>Resync:</dt>" in page
+    assert f'name="batch" value="{BATCH}"' in page
     client.post(MANY, data={"action": "reapply", "node": PEER_ID, "batch": BATCH, "upto": "4"})
     assert states(waiting) == ["discarded", "discarded", "reapplied", "kept"]
 
 
 def test_the_list_is_narrowed_down_to_a_rejoin(client: Any, waiting: FakeAgent) -> None:
     page = shown(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
-    assert "room 12 deleted" in page and "voucher 8841" not in page and f'<option value="{BATCH}" selected>' in page
+    assert "room 12 deleted" in page
+    assert "voucher 8841" not in page
+    assert f'<option value="{BATCH}" selected>' in page
     assert f"batch={BATCH}&format=csv" in page
 
 
 def test_what_was_discarded_can_be_taken_back(client: Any, waiting: FakeAgent) -> None:
     client.post(MANY, data={"action": "discard", "node": PEER_ID, "upto": "3"})
     page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    assert "Restore all" in page and "Discard all" not in page and page.count('name="id"') == 3
+    assert "Restore all" in page
+    assert "Discard all" not in page
+    assert page.count('name="id"') == 3
     assert "Restore …" in shown(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
     assert states(waiting) == ["discarded", "kept", "discarded"]
@@ -89,7 +100,8 @@ def test_discarded_changes_are_deleted_after_a_question(client: Any, run: Any, w
     waiting.verb_discard([1, 2], PEER_ID)
     page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     page = shown(client, page.split('">Delete all')[0].rpartition('href="')[2])
-    assert "Delete 2 changes permanently?" in page and 'name="state" value="discarded"' in page
+    assert "Delete 2 changes permanently?" in page
+    assert 'name="state" value="discarded"' in page
     client.post(MANY, data={"action": "delete", "node": PEER_ID, "state": "discarded", "id": "1"})
     assert "Delete 1 change permanently?" in run("database", "delete", "2", "--on", "gateway-b", code=1).stderr
     assert "1 change was deleted." in run("database", "delete", "--all", "--yes", "--on", "gateway-b").output
@@ -104,7 +116,8 @@ def test_the_question_counts_what_was_committed_with_the_selection(client: Any, 
         shown(client, f"{MANY}?action=discard&node={PEER_ID}&table=public.room&all=1"),
         run("database", "discard", "--table", "public.room", "--on", "gateway-b", code=1).stderr,
     ):
-        assert "Discard 3 changes?" in text and "This includes 2 other changes" in text
+        assert "Discard 3 changes?" in text
+        assert "This includes 2 other changes" in text
 
 
 @pytest.mark.parametrize("command", ["reapply", "discard", "restore", "delete"])
@@ -119,7 +132,8 @@ def test_what_did_not_fit_is_listed_with_the_reason(client: Any, waiting: FakeAg
     answer = client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"})
     page = shown(client, answer.location)
     assert "2 changes were applied again. 1 change has a conflict and stays in quarantine." in page
-    assert "The row was also changed on the active gateway: 1 change" in page and "voucher 8842 created" in page
+    assert "The row was also changed on the active gateway: 1 change" in page
+    assert "voucher 8842 created" in page
 
 
 def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stopped(
@@ -127,12 +141,16 @@ def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stoppe
 ) -> None:
     waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000, "unfit": 10, "left_s": 90.0}
     page = shown(client, client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"}).location)
-    assert 'value="30010" max="120000"' in page and "30,010 of 120,000" in page and "left" in page
-    assert '<noscript><meta http-equiv="refresh"' in page and f'data-live="{MANY}/progress?node={PEER_ID}"' in page
+    assert 'value="30010" max="120000"' in page
+    assert "30,010 of 120,000" in page
+    assert "left" in page
+    assert '<noscript><meta http-equiv="refresh"' in page
+    assert f'data-live="{MANY}/progress?node={PEER_ID}"' in page
     assert "data-running" in shown(client, f"{MANY}/progress?node={PEER_ID}")
     assert client.post(f"{MANY}/stop", data={"node": PEER_ID}).status_code == 303
     part = shown(client, f"{MANY}/progress?node={PEER_ID}")
-    assert "data-running" not in part and "The action was stopped." in part
+    assert "data-running" not in part
+    assert "The action was stopped." in part
 
 
 def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
@@ -152,9 +170,12 @@ def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
 def test_only_a_few_rows_are_named(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 41)))
     page = shown(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
-    assert "and 35 more" in page and page.count('name="id"') == 40
+    assert "and 35 more" in page
+    assert page.count('name="id"') == 40
     page = shown(client, f"{MANY}?action=discard&all=1")
-    assert "Discard 40 changes?" in page and "and 35 more" in page and page.count('name="id"') == 0
+    assert "Discard 40 changes?" in page
+    assert "and 35 more" in page
+    assert page.count('name="id"') == 0
 
 
 @pytest.mark.parametrize(
@@ -195,7 +216,8 @@ def test_rest(client: Any, waiting: FakeAgent) -> None:
     path = PREFIX + "/api/data/quarantine"
     assert client.get(f"{path}?node={PEER_ID}&batch={BATCH}").json["total"] == 1
     order = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": 3}
-    assert client.post(f"{path}/sweep", json=order).status_code == 403 and not swept(waiting)
+    assert client.post(f"{path}/sweep", json=order).status_code == 403
+    assert not swept(waiting)
     assert client.post(f"{path}/sweep", json=order, headers=header).json["done"] == 2
     assert client.get(f"{path}/sweep?node={PEER_ID}").json["action"] == "discard"
     assert client.post(f"{path}/sweep-stop", json={"node": PEER_ID}, headers=header).json["stopped"]
@@ -238,7 +260,8 @@ def test_the_command_line_waits_and_shows_how_far_it_is(
     after = iter([{}, {"under_way": False, "done": 120000}])
     monkeypatch.setattr(waiting, "verb_swept", lambda node: waiting.swept | next(after))
     found = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
-    assert found.stderr.count("30,000 of 120,000") == 2 and "120,000 changes were discarded." in found.output
+    assert found.stderr.count("30,000 of 120,000") == 2
+    assert "120,000 changes were discarded." in found.output
 
 
 def test_a_gateway_that_is_away(run: Any, client: Any, waiting: FakeAgent) -> None:

@@ -19,7 +19,9 @@ PAGE = PREFIX + "/take-over"
 def holding(formed: FakeAgent) -> FakeAgent:
     """Gateway A hears nothing of gateway B, whose address answers."""
     assert formed.peer is not None
-    formed.role, formed.phase, formed.peer["role"] = "passive", "holding", "unknown"
+    formed.role = "passive"
+    formed.phase = "holding"
+    formed.peer["role"] = "unknown"
     return formed
 
 
@@ -27,27 +29,34 @@ def test_there_is_nothing_to_end_where_nothing_is_held(client: Any, formed: Fake
     assert PAGE not in client.get(PREFIX + "/").text
     assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
-    assert answer.status_code >= 400 and not formed.taken_over_by
+    assert answer.status_code >= 400
+    assert not formed.taken_over_by
 
 
 def test_it_warns_and_wants_a_name_and_a_tick(client: Any, holding: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
-    assert "both answer on the same address" in page and "switch gateway-b off" in page and "quarantine" in page
+    assert "both answer on the same address" in page
+    assert "switch gateway-b off" in page
+    assert "quarantine" in page
     for typed, said in (
         ({"by": "Ada"}, "Tick this"),
         ({"sure": "y"}, "Enter your name"),
         ({"by": "x" * 65, "sure": "y"}, "longer than 64"),
     ):
         answer = client.post(PAGE, data=typed)
-        assert answer.status_code == 422 and said in unescape(answer.text) and not holding.taken_over_by
+        assert answer.status_code == 422
+        assert said in unescape(answer.text)
+        assert not holding.taken_over_by
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303
     assert holding.taken_over_by == "Ada"
 
 
 def test_the_command_wants_the_other_gateways_name(app: Flask, holding: FakeAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
-    assert refused.exit_code == 1 and "nothing was done" in refused.output and not holding.taken_over_by
+    assert refused.exit_code == 1
+    assert "nothing was done" in refused.output
+    assert not holding.taken_over_by
     assert "both answer on the same address" in refused.output
     done = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-b\n")
     assert done.exit_code == 0 and holding.taken_over_by == "Ada", done.output
@@ -55,7 +64,8 @@ def test_the_command_wants_the_other_gateways_name(app: Flask, holding: FakeAgen
 
 def test_the_command_says_so_where_nothing_waits(app: Flask, formed: FakeAgent) -> None:
     found = run(app, "take-over", "--yes")
-    assert found.exit_code == 1 and "does not wait" in found.stderr
+    assert found.exit_code == 1
+    assert "does not wait" in found.stderr
 
 
 def test_whose_user_has_no_name_is_recorded_by_its_number(

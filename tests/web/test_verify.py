@@ -25,10 +25,13 @@ def shown(client: Any, path: str = PAGE) -> str:
 
 def test_it_begins_when_it_is_asked_to(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
-    assert "has not been compared since" in shown(client) and "Compare now" in shown(client)
+    assert "has not been compared since" in shown(client)
+    assert "Compare now" in shown(client)
     assert client.post(PAGE).status_code == 303
     page = shown(client)
-    assert "Starting." in page and "data-running" in page and '<meta http-equiv="refresh" content="3">' in page
+    assert "Starting." in page
+    assert "data-running" in page
+    assert '<meta http-equiv="refresh" content="3">' in page
 
 
 def test_its_progress_is_what_was_told(client: Any, formed: FakeAgent) -> None:
@@ -36,21 +39,27 @@ def test_its_progress_is_what_was_told(client: Any, formed: FakeAgent) -> None:
     for path in (PAGE, PAGE + "/progress"):
         page = shown(client, path)
         assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows in total. About 2 s left." in page
-        assert 'value="280000" max="360100"' in page and "data-running" in page
+        assert 'value="280000" max="360100"' in page
+        assert "data-running" in page
     assert "left" not in progress(comparing(left_s=None)).text
 
 
 def test_equal(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared()
     page = shown(client)
-    assert "Both gateways have the same data." in page and "in 12 s." in page and "hsmx_cluster" not in page
-    assert "refresh" not in page and "data-running" not in page
+    assert "Both gateways have the same data." in page
+    assert "in 12 s." in page
+    assert "hsmx_cluster" not in page
+    assert "refresh" not in page
+    assert "data-running" not in page
 
 
 def test_differences_are_named(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher", "hsmx_cluster.incarnation")
     page = shown(client)
-    assert "The data of the two gateways differs." in page and "2 rows differ" in page and "<code>8841</code>" in page
+    assert "The data of the two gateways differs." in page
+    assert "2 rows differ" in page
+    assert "<code>8841</code>" in page
     assert "hsmx_cluster.incarnation" in page, "the cluster's own tables are named if they differ"
 
 
@@ -86,13 +95,15 @@ def test_a_failed_comparison_and_a_gateway_that_is_away(client: Any, formed: Fak
     formed.verified = {**compared(), "result": None, "error": "The connection is gone."}
     assert "The last comparison failed: The connection is gone." in shown(client)
     formed.refusals["verified"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
-    assert "The other gateway does not answer." in shown(client) and "Compare now" in shown(client)
+    assert "The other gateway does not answer." in shown(client)
+    assert "Compare now" in shown(client)
 
 
 def test_hostile_text(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher")
     formed.verified["result"]["tables"][2] |= {"table": "<script>x", "differing": [["<script>y"], []]}
-    assert "<script>x" not in client.get(PAGE).text and "<script>y" not in client.get(PAGE).text
+    assert "<script>x" not in client.get(PAGE).text
+    assert "<script>y" not in client.get(PAGE).text
 
 
 # ---- replacing ----
@@ -116,19 +127,23 @@ def test_it_says_what_it_does_and_wants_a_tick(client: Any, bereft: FakeAgent) -
     for line in words.replace_plan(bereft.verb_status()):
         assert line in page
     answer = client.post(PREFIX + "/replace")
-    assert answer.status_code == 422 and "Tick this if the other gateway will not come back." in answer.text
+    assert answer.status_code == 422
+    assert "Tick this if the other gateway will not come back." in answer.text
     assert ("replace", {}) not in bereft.calls
 
 
 def test_then_the_code_is_shown(client: Any, bereft: FakeAgent) -> None:
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
-    assert answer.status_code == 200 and CODE in answer.text and answer.headers["Cache-Control"] == "no-store"
+    assert answer.status_code == 200
+    assert CODE in answer.text
+    assert answer.headers["Cache-Control"] == "no-store"
 
 
 def test_while_it_is_heard_it_is_refused(client: Any, formed: FakeAgent) -> None:
     assert "cannot be replaced now" in shown(client, PREFIX + "/replace")
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
-    assert answer.status_code == 409 and "is not dead" in answer.text
+    assert answer.status_code == 409
+    assert "is not dead" in answer.text
 
 
 def test_without_another_gateway_there_is_nothing_to_replace(client: Any, formed: FakeAgent) -> None:

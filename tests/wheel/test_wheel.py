@@ -91,4 +91,5 @@ def test_the_status_page_renders_with_its_static_files_and_translations(
     with FakeAgent().listening(firmware / "agent.sock") as agent:
         agent.form()
         page = run("venv/bin/python", "-c", SHOW_PAGE, language, cwd=firmware)
-    assert word in page and "10.0.0.100" in page
+    assert word in page
+    assert "10.0.0.100" in page

@@ -12,8 +12,8 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
+from ...core.health.data_freshness import DataFreshness
 from ...errors import ClusterError
-from ...heartbeat.data_freshness import DataFreshness
 from ...linux.clock import boot_time_s
 from ...logs import Trouble
 from .. import event_log
@@ -25,11 +25,17 @@ MAX_WAITING = 1000
 AGAIN_S = 5.0
 
 
+class Terms(Protocol):
+    def reserve(self, counter: int) -> None: ...
+
+    def highest_reserved(self) -> int: ...
+
+
 class Store(Protocol):
     """The part of the node store that the heartbeat loop uses."""
 
-    def reserve_term(self, counter: int) -> None: ...
-    def reserved_term(self) -> int: ...
+    @property
+    def terms(self) -> Terms: ...
     def standing(self) -> DataFreshness: ...
     def remember_standing(self, standing: DataFreshness) -> None: ...
     def peer_macs(self) -> dict[str, str]: ...
@@ -81,7 +87,8 @@ class StoreWriter:
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
-        again_at, going_on = boot_time_s() + AGAIN_S, True
+        again_at = boot_time_s() + AGAIN_S
+        going_on = True
         while going_on:
             if boot_time_s() >= again_at:  # also while busy: a full disk causes many events
                 self._try_all()

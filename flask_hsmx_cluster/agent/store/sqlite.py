@@ -59,8 +59,8 @@ class StoreFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._lock = threading.RLock()
-        self._remembered: dict[str, Any] = {}
+        self.lock = threading.RLock()
+        self.cache: dict[str, Any] = {}
         self._create_file()
         self._engine = _engine(path)
         try:
@@ -71,7 +71,7 @@ class StoreFile:
 
     def close(self) -> None:
         """Close the database. The store is of no use afterwards."""
-        with self._lock:
+        with self.lock:
             self._engine.dispose()
 
     def _create_file(self) -> None:
@@ -129,7 +129,7 @@ class StoreFile:
 
         :raises StoreDamaged: a value has the wrong type.
         """
-        with self._session() as session:
+        with self.session() as session:
             for table in m.Base.metadata.sorted_tables:
                 wrong = or_(*(func.typeof(column).not_in(_storage(column)) for column in table.columns))
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
@@ -137,10 +137,10 @@ class StoreFile:
                         self.path, Sentence("the table %(name)s has a value of the wrong type", name=table.name)
                     )
 
-    def _empty_wal(self) -> None:
+    def empty_wal(self) -> None:
         """Remove the former versions of all pages: they hold deleted keys and passwords."""
         try:
-            with self._lock, self._errors(), self._engine.connect() as connection:
+            with self.lock, self._errors(), self._engine.connect() as connection:
                 connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").all()
         except StoreError as error:
             log.warning("Deleted keys stay on the disk until the agent starts again: %s", error.message)
@@ -163,28 +163,28 @@ class StoreFile:
             raise damaged(self.path, Sentence("text in it cannot be read")) from None
 
     @contextmanager
-    def _session(self) -> Iterator[Session]:
+    def session(self) -> Iterator[Session]:
         """One transaction: all of it is on disk when the block has ended, or nothing."""
-        with self._lock, self._errors(), Session(self._engine) as session, session.begin():
+        with self.lock, self._errors(), Session(self._engine) as session, session.begin():
             yield session
 
     @contextmanager
-    def _invalidating_session(self) -> Iterator[Session]:
+    def invalidating_session(self) -> Iterator[Session]:
         """Open a transaction that changes a cached value, and clear the cache afterwards."""
-        with self._lock:
+        with self.lock:
             try:
-                with self._session() as session:
+                with self.session() as session:
                     yield session
             finally:
-                self._remembered.clear()
+                self.cache.clear()
 
-    def _remember(self, name: str, read: Callable[[Session], T]) -> T:
+    def cached(self, name: str, read: Callable[[Session], T]) -> T:
         """Return a cached value, or read it. Every page and job needs these, and no other process writes them."""
-        with self._lock:
-            if name not in self._remembered:
-                with self._session() as session:
-                    self._remembered[name] = read(session)
-            found: T = self._remembered[name]
+        with self.lock:
+            if name not in self.cache:
+                with self.session() as session:
+                    self.cache[name] = read(session)
+            found: T = self.cache[name]
             return found
 
 

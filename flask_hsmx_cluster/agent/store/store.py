@@ -18,20 +18,22 @@ from sqlalchemy import delete, select
 from sqlalchemy.orm import Session
 
 from ... import models as m
-from ...heartbeat.data_freshness import DataFreshness
-from ...heartbeat.topology import Key
+from ...core.health.data_freshness import DataFreshness
+from ...core.health.events import EventJson
+from ...core.settings.keys import Key
 from ...linux.clock import Moment, machine_boot_id, wall_time
 from ...logs import Trouble, plain_line
 from ...sentence import Sentence
-from ...settings.revisions import Heads, Revision, RevisionRefused
-from ...values import Json, PortNumber, between, max_length
+from ...settings.revisions import Revision, RevisionRefused, RevisionState
+from ...values import PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
 from .attribution import Attribution
 from .records import events_from, revision_from_row, revision_row, store_details
 from .revision_log import RevisionLog
-from .sqlite import StoreError, damaged
+from .sqlite import StoreError, StoreFile, damaged
 from .takeovers import TakeoverCounts
+from .terms import TermCounter
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +63,7 @@ _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
 
 
 @dataclass(frozen=True)
-class PeerFacts:
+class PeerInfo:
     """The peer's latest report about itself."""
 
     refuses_unknown_keys = True
@@ -98,7 +100,7 @@ def machine_id(state_dir: Path) -> str:
     return ""
 
 
-class NodeStore(RevisionLog):
+class NodeStore:
     """Identity, keys, settings revisions and events of this gateway.
 
     :param path: the database file.
@@ -107,50 +109,55 @@ class NodeStore(RevisionLog):
     """
 
     def __init__(self, path: Path, node_name: str = "") -> None:
+        self.path = path
+        self.file = StoreFile(path)
+        self.revisions = RevisionLog(self.file)
+        self.terms = TermCounter(self.file)
         self.node_name = node_name
-        self._stored_peer: PeerFacts | None = None
+        self._stored_peer: PeerInfo | None = None
         self.attribution = Attribution()
-        self.takeovers = TakeoverCounts(self._session)
+        self.takeovers = TakeoverCounts(self.file.session)
         self.recorded = 0  # events since the start, so that pollers need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
-        super().__init__(path)
 
     @classmethod
     def open(cls, config: AgentConfig) -> NodeStore:
         """Return the node store in the state directory of a configuration."""
         return cls(Path(config.state_dir) / FILE_NAME, config.node_name)
 
+    def close(self) -> None:
+        self.file.close()
+
     def check_integrity(self) -> None:
         """Read everything on which a membership depends.
 
         :raises StoreError: a part is unreadable or invalid.
         """
-        self.check_column_types()
-        with self._session() as session:
+        self.file.check_column_types()
+        with self.file.session() as session:
             known = session.get(m.Identity, 1) is not None
             session.scalars(select(m.IdentityMac.mac)).all()
         _ = (
             self.node_id if known else "",
             self.keys(),
             self.retired_keys(),
-            self.heads(),
+            self.revision_state(),
             self.peer(),
             self.pairing(),
-            self.guide(),
-            self.reserved_term(),
+            self.terms.highest_reserved(),
             self.standing(),
             self.joining(),
             self.maintenance_until(),
             self.peer_macs(),
             self.takeovers.counts(),
         )
-        if (heads := self.heads()) is not None:
+        if (revision_state := self.revision_state()) is not None:
             try:  # with a corrupt key, the peer's messages would be refused
-                heads.applied.verify(self.keys())
+                revision_state.applied.verify(self.keys())
             except RevisionRefused:
                 raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
         elif not self.keys():  # the agent may have been killed as it left its cluster
-            self._empty_wal()
+            self.file.empty_wal()
 
     # -- identity ---------------------------------------------------------------------------------------------
 
@@ -165,7 +172,7 @@ class NodeStore(RevisionLog):
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
         """
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             identity = session.get(m.Identity, 1)
             if identity is None:
                 self._take_on(session, machine, macs)
@@ -176,7 +183,7 @@ class NodeStore(RevisionLog):
             if known and macs and not known & {mac.lower() for mac in macs.values()}:
                 return False
         try:
-            with self._session() as session:
+            with self.file.session() as session:
                 self._remember_macs(session, macs, MAX_MACS - len(known))
         except StoreError as error:
             self._trouble.failed(f"New network cards are not noted yet: {error.message}")
@@ -185,7 +192,7 @@ class NodeStore(RevisionLog):
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
         """Make this machine a gateway of its own, with a new node id and no cluster."""
         self.forget_cluster()
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             session.execute(delete(m.Identity))
             session.execute(delete(m.IdentityMac))
             self._take_on(session, machine, macs)
@@ -212,7 +219,7 @@ class NodeStore(RevisionLog):
                 raise damaged(self.path, Sentence("its node id cannot be read"))
             return identity.node_id
 
-        return self._remember("node_id", read)
+        return self.file.cached("node_id", read)
 
     # -- cluster ----------------------------------------------------------------------------------------------
 
@@ -223,11 +230,11 @@ class NodeStore(RevisionLog):
             rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
             return tuple(Key(row.key_id, row.secret) for row in rows)
 
-        return self._remember("keys", read)
+        return self.file.cached("keys", read)
 
     def retired_keys(self) -> tuple[Key, ...]:
         """Return the keys that the cluster had before, newest first. Gateways that were replaced know them still."""
-        return self._remember("retired_keys", self._read_retired_keys)
+        return self.file.cached("retired_keys", self._read_retired_keys)
 
     @staticmethod
     def _read_retired_keys(session: Session) -> tuple[Key, ...]:
@@ -236,45 +243,50 @@ class NodeStore(RevisionLog):
 
     def retire_own_keys(self) -> None:
         """Record that this gateway was replaced. If the write fails, the cache keeps that until the next change."""
-        with self._lock:
+        with self.file.lock:
             retired = (*self.keys(), *self.retired_keys())
             try:
-                with self._invalidating_session() as session:
+                with self.file.invalidating_session() as session:
                     self._write_retired_keys(session, retired)
             except StoreError as error:
                 log.warning("That this gateway was replaced is not stored yet: %s", error.message)
-                self._remembered["retired_keys"] = retired
+                self.file.cache["retired_keys"] = retired
 
-    def heads(self) -> Heads | None:
+    def revision_state(self) -> RevisionState | None:
         """Return the settings revisions of this gateway, or None outside of a cluster."""
 
-        def read(session: Session) -> Heads | None:
+        def read(session: Session) -> RevisionState | None:
             head = session.get(m.RevisionHead, 1)
             if head is None or head.applied is None:
                 return None
             lineage = session.scalars(select(m.RevisionAncestor.digest).order_by(m.RevisionAncestor.position))
-            return Heads(
-                self._revision(session, head.applied),
+            return RevisionState(
+                self.revisions.read(session, head.applied),
                 tuple(lineage),
-                self._revision(session, head.prepared) if head.prepared else None,
-                self._revision(session, head.conflict) if head.conflict else None,
+                self.revisions.read(session, head.prepared) if head.prepared else None,
+                self.revisions.read(session, head.conflict) if head.conflict else None,
                 head.peer_digest,
                 self._there(session, head),
             )
 
-        return self._remember("heads", read)
+        return self.file.cached("heads", read)
 
-    def save_heads(self, heads: Heads, keys: Sequence[Key] | None = None) -> None:
+    def save_revision_state(self, revision_state: RevisionState, keys: Sequence[Key] | None = None) -> None:
         """Store the settings revisions, and the keys if given, in one transaction."""
-        with self._invalidating_session() as session:
-            self._write_heads(session, heads)
+        with self.file.invalidating_session() as session:
+            self._write_revision_state(session, revision_state)
             if keys is not None:
                 self._write_keys(session, keys)
             self._forget_old_revisions(session)
 
     @staticmethod
-    def _write_heads(session: Session, heads: Heads) -> None:
-        for revision in (heads.applied, heads.prepared, heads.conflict, heads.there):
+    def _write_revision_state(session: Session, revision_state: RevisionState) -> None:
+        for revision in (
+            revision_state.applied,
+            revision_state.prepared,
+            revision_state.conflict,
+            revision_state.there,
+        ):
             if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
                 row = revision_row(revision)
                 try:
@@ -284,19 +296,19 @@ class NodeStore(RevisionLog):
                 if not intact:  # the next read would report a damaged store
                     raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
                 session.add(row)
-                NodeStore._note_user(session, revision)
+                RevisionLog.note_user(session, revision)
         session.flush()
         session.merge(
             m.RevisionHead(
                 id=1,
-                applied=heads.applied.digest,
-                prepared=heads.prepared.digest if heads.prepared else None,
-                conflict=heads.conflict.digest if heads.conflict else None,
-                peer_digest=heads.peer_digest,
+                applied=revision_state.applied.digest,
+                prepared=revision_state.prepared.digest if revision_state.prepared else None,
+                conflict=revision_state.conflict.digest if revision_state.conflict else None,
+                peer_digest=revision_state.peer_digest,
             )
         )
         session.execute(delete(m.RevisionAncestor))
-        session.add_all(m.RevisionAncestor(position=at, digest=item) for at, item in enumerate(heads.lineage))
+        session.add_all(m.RevisionAncestor(position=at, digest=item) for at, item in enumerate(revision_state.lineage))
 
     @staticmethod
     def _write_keys(session: Session, keys: Sequence[Key]) -> None:
@@ -316,13 +328,13 @@ class NodeStore(RevisionLog):
 
     def forget_cluster(self) -> None:
         """Leave the cluster: its keys, settings and codes are gone. The node id and the events stay."""
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             for table in _CLUSTER_TABLES:
                 session.execute(delete(table))
-            self._forget_trials(session)
-            self.renew_terms(session)
+            self.revisions.forget_trials(session)
+            self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
-        self._empty_wal()
+        self.file.empty_wal()
 
     def joining(self) -> tuple[Revision, str, int] | None:
         """Return the revision of a join whose last answer is missing, with the address and port to ask."""
@@ -332,22 +344,22 @@ class NodeStore(RevisionLog):
             head = session.get(m.RevisionHead, 1)
             if row is None or head is None or head.prepared is None:
                 return None
-            return self._revision(session, head.prepared), row.address, self._http_port(row)
+            return self.revisions.read(session, head.prepared), row.address, self._http_port(row)
 
-        return self._remember("joining", read)
+        return self.file.cached("joining", read)
 
     def begin_joining(
         self,
         revision: Revision,
         keys: Sequence[Key],
         retired: Sequence[Key],
-        peer: PeerFacts,
+        peer: PeerInfo,
         address: str,
         http_port: int,
     ) -> None:
         """Store the agreed join, before the commit is sent to the peer."""
         self.forget_cluster()
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             session.add(revision_row(revision))
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
@@ -356,49 +368,49 @@ class NodeStore(RevisionLog):
             self._write_retired_keys(session, retired)
             session.add(m.Peer(id=1, **vars(peer)))
 
-    def finish_joining(self, heads: Heads) -> None:
+    def finish_joining(self, revision_state: RevisionState) -> None:
         """Put the agreed settings in force."""
-        with self._invalidating_session() as session:
-            self._write_heads(session, heads)
+        with self.file.invalidating_session() as session:
+            self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
-            self._note_user(session, heads.applied)
+            self.revisions.note_user(session, revision_state.applied)
 
-    def peer(self) -> PeerFacts | None:
+    def peer(self) -> PeerInfo | None:
         """Return the peer's latest report about itself."""
-        return self._remember("peer", self._read_peer)
+        return self.file.cached("peer", self._read_peer)
 
-    def _read_peer(self, session: Session) -> PeerFacts | None:
+    def _read_peer(self, session: Session) -> PeerInfo | None:
         row = session.get(m.Peer, 1)
         if row is None:
             return None
-        return PeerFacts(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
+        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
 
-    def set_peer(self, peer: PeerFacts | None) -> None:
+    def set_peer(self, peer: PeerInfo | None) -> None:
         """Store the peer's facts if they have changed."""
-        with self._session() as session:
-            self._remembered.pop("peer", None)
+        with self.file.session() as session:
+            self.file.cache.pop("peer", None)
             if self._read_peer(session) == peer:
                 return
             session.execute(delete(m.Peer))
             if peer is not None:
                 session.add(m.Peer(id=1, **vars(peer)))
 
-    def note_peer(self, peer: PeerFacts) -> None:
+    def note_peer(self, peer: PeerInfo) -> None:
         """Store the facts that come with each request. If the write fails, cache them and retry with the next one."""
-        with self._lock:
-            if self._remembered.get("peer") == peer == self._stored_peer:
+        with self.file.lock:
+            if self.file.cache.get("peer") == peer == self._stored_peer:
                 return  # else each request would cost a write to the disk
             try:
                 self._stored_peer = None
                 self.set_peer(peer)
-                self._remembered["peer"] = self._stored_peer = peer
+                self.file.cache["peer"] = self._stored_peer = peer
             except StoreError as error:
                 self._trouble.failed(f"What {peer.name} tells about itself is not stored yet: {error.message}")
-                self._remembered["peer"] = peer
+                self.file.cache["peer"] = peer
 
     def peer_macs(self) -> dict[str, str]:
         """Return the MACs of the peer's virtual-IP ports, by port name."""
-        with self._session() as session:
+        with self.file.session() as session:
             macs = {row.port: row.mac for row in session.scalars(select(m.PeerMac))}
         if not all(re.fullmatch("[0-9a-f]{2}(:[0-9a-f]{2}){5}", mac, re.ASCII) for mac in macs.values()):
             raise damaged(self.path, Sentence("the other gateway's MAC cannot be read"))
@@ -406,7 +418,7 @@ class NodeStore(RevisionLog):
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
         """Store the MACs that the peer signed, so that its ARP replies are recognised after a restart."""
-        with self._session() as session:
+        with self.file.session() as session:
             session.execute(delete(m.PeerMac))
             session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
 
@@ -419,7 +431,7 @@ class NodeStore(RevisionLog):
         """Return the peer's applied revision, if it is known and differs from ours."""
         if head.peer_digest == head.applied or session.get(m.SettingsRevision, head.peer_digest) is None:
             return None
-        return self._revision(session, head.peer_digest)
+        return self.revisions.read(session, head.peer_digest)
 
     @staticmethod
     def _forget_old_revisions(session: Session) -> None:
@@ -443,11 +455,11 @@ class NodeStore(RevisionLog):
                 return None
             return PairingState(row.code_hash, row.expires_at_s, row.joiner)
 
-        return self._remember("pairing", read)
+        return self.file.cached("pairing", read)
 
     def set_pairing(self, state: PairingState | None) -> None:
         """Store the pairing code's state, or forget it."""
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             session.execute(delete(m.Pairing))
             if state is not None:
                 session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
@@ -456,13 +468,13 @@ class NodeStore(RevisionLog):
 
     def standing(self) -> DataFreshness:
         """Return how fresh this gateway's data was, compared with the peer's."""
-        with self._session() as session:
+        with self.file.session() as session:
             row = session.get(m.DataStanding, 1)
             return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
 
     def remember_standing(self, standing: DataFreshness) -> None:
         """Store how fresh this gateway's data is, compared with the peer's."""
-        with self._session() as session:
+        with self.file.session() as session:
             session.merge(m.DataStanding(id=1, **vars(standing)))
 
     # -- maintenance and events -------------------------------------------------------------------------------
@@ -474,11 +486,11 @@ class NodeStore(RevisionLog):
             row = session.get(m.Maintenance, 1)
             return Moment(row.boot_id, row.boot_s, row.wall) if row else None
 
-        return self._remember("maintenance", read)
+        return self.file.cached("maintenance", read)
 
     def set_maintenance_until(self, until: Moment | None) -> None:
         """Store until when this gateway is in maintenance."""
-        with self._invalidating_session() as session:
+        with self.file.invalidating_session() as session:
             session.execute(delete(m.Maintenance))
             if until is not None:
                 session.add(m.Maintenance(id=1, **vars(until)))
@@ -505,7 +517,7 @@ class NodeStore(RevisionLog):
             m.EventEvidence(position=at, text=item[:MAX_TEXT]) for at, item in enumerate(evidence[:MAX_EVIDENCE])
         ]
         try:
-            with self._session() as session:
+            with self.file.session() as session:
                 session.add(row)
                 session.flush()
                 store_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
@@ -516,12 +528,12 @@ class NodeStore(RevisionLog):
         else:
             self._trouble.over()
 
-    def events(self, limit: int = 100, before: int | None = None) -> list[Json]:
+    def events(self, limit: int = 100, before: int | None = None) -> list[EventJson]:
         """Return events, newest first, as the verb ``events`` does."""
         query = select(m.Event).order_by(m.Event.id.desc()).limit(limit)
         if before is not None:
             query = query.where(m.Event.id < before)
-        with self._session() as session:
+        with self.file.session() as session:
             return events_from(session, session.scalars(query).all())
 
 

@@ -9,10 +9,8 @@ from sqlalchemy import delete, insert
 from sqlalchemy.orm import Session
 
 from ... import models as m
+from ...core.health.status import MAX_GATEWAYS
 from .records import exists, optional_rows
-
-#: Gateways whose counts are kept; each replacement adds one.
-MAX_GATEWAYS = 1000
 
 
 class TakeoverCounts:

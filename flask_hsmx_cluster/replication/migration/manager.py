@@ -6,12 +6,15 @@ from contextlib import suppress
 from typing import Final
 
 from ...agent.cluster import Cluster
+from ...agent.manager import Manager
 from ...agent.workers import ReplicatorProcess
+from ...core.rpc.dispatch import handles
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ...sentence import Sentence
 from ...values import Json
 from .. import peer_replies
+from . import api
 
 #: Timeouts of requests to the other gateway, s. A pause waits for open transactions and for replication.
 PAUSE_TIMEOUT_S: Final = 20.0
@@ -20,7 +23,7 @@ ASK_TIMEOUT_S: Final = 4.0
 WORKER_TIMEOUT_S: Final = 60.0
 
 
-class Migrations:
+class Migrations(Manager):
     """Keeps no state, so the agent may restart during a migration."""
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
@@ -31,6 +34,10 @@ class Migrations:
         rpc.handle("migration_renew_pause", lambda _sender, _arguments: worker.ask("migration_renew_pause"))
         rpc.handle("migration_resume", self._on_resume)
         rpc.handle("migration_obstacles", self._on_obstacles)
+
+    @handles(api.RunMigrationStep)
+    def run_step(self, request: api.RunMigrationStep) -> Json:
+        return self.step(request.step, request.ticket, request.in_place)
 
     def step(self, step: str, ticket: str, in_place: bool) -> Json:
         """Carry out a step of the command."""
@@ -48,10 +55,10 @@ class Migrations:
         return {**reply, "active": self._cluster.role() == "active"}
 
     def _begin(self, ticket: str, in_place: bool) -> Json:
-        heads = self._cluster.heads()
-        if heads is None or not self._worker.shared:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None or not self._worker.shared:
             return {"mode": ""}
-        if not self._cluster.has_peer(heads) or (in_place and self._cluster.role() == "active"):
+        if not self._cluster.has_peer(revision_state) or (in_place and self._cluster.role() == "active"):
             plan: Json = {"mode": "in_place"}
         elif self._cluster.role() == "active":
             raise RequestRefused(
@@ -94,7 +101,7 @@ class Migrations:
         )
         self._cluster.store.record("migration", "info", text)
 
-    def require_complete(self) -> None:
+    def prepare_handover(self) -> None:
         """On the active gateway, before a planned failover: have the other one check for rows of migrations by hand.
 
         :raises RequestRefused: it lacks some.

@@ -13,17 +13,21 @@ from ...agent.manager import Manager
 from ...agent.scheduler import Periodic
 from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
+from ...core.health.status import Status
+from ...core.rpc.dispatch import handles
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
 from ...linux.clock import boot_time_s
 from ...peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ...readiness import Proof
 from ...sentence import Sentence
 from ...values import Constraint, Json, between, matches, max_length
-from ...verbs import MAX_ROWS
+from .. import api as replication_api
 from .. import peer_replies
 from ..differences import DifferenceMonitor, Findings
 from ..events import events_between
 from ..peer_replies import record
+from . import api
+from .api import MAX_ROWS
 from .bulk import ACTIONS, PAUSE_S, BulkActions, BulkJob, event, unanswered
 from .filter import RETENTION_DAYS, STATES, VALUES, Filter
 from .label import name_of
@@ -46,7 +50,9 @@ _Number = Annotated[int, between(0, 2**62)]
 _Name = Annotated[str, max_length(200)]
 _Batch = Annotated[str, matches("([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?")]
 _Ids = Annotated[list[_Number], max_length(1000)]
-_NOTHING, _ROW, _ARCHIVE = record(), record(row_id=_Number), record(name=_Name)
+_NOTHING = record()
+_ROW = record(row_id=_Number)
+_ARCHIVE = record(name=_Name)
 _ROWS = record(ids=Annotated[_Ids, Constraint(bool, "a row")])
 _CHANGE = record(row_id=_Number, overwrite=NotRequired[bool], seen=NotRequired[_Name])
 _VALUE = record(row_id=_Number, which=Literal[VALUES], column=_Name, offset=_Number)
@@ -88,7 +94,15 @@ class DataAdmin(Manager):
     :param look: returns the last known state of this gateway's database.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        rpc: PeerRPC,
+        link: ReplicatorProcess,
+        look: Callable[[], Json],
+        when_shared: Callable[[Callable[[], None]], None],
+    ) -> None:
+        self._when_shared = when_shared
         self._cluster = cluster
         self._rpc = rpc
         self._link = link
@@ -133,6 +147,13 @@ class DataAdmin(Manager):
     def shared(self) -> bool:
         return self._link.shared
 
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        self._when_shared(lambda: schedule(self.data_jobs()))
+
+    def amend_status(self, status: Status) -> None:
+        if data := replication_api.STATUS.of(status):
+            data["quarantine"] = self.quarantine_status()
+
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
@@ -170,7 +191,8 @@ class DataAdmin(Manager):
         seen = self._look()
         if not seen or not seen.get("following"):
             return Sentence("no report yet")
-        before, self._before = self._before, seen
+        before = self._before
+        self._before = seen
         found = events_between(before, seen, self._peer_name()) if before is not None else []
         for change in found:
             with user.acting(self._verified_by if change.kind.startswith(("verif", "data_repaired")) else ""):
@@ -209,12 +231,12 @@ class DataAdmin(Manager):
 
     def quarantine_status(self) -> list[Json]:
         """Return for each gateway how many rows wait there; None: not known."""
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             return []
         known = dict([self._peer_waiting] if self._peer_waiting else [])
         own = self._look().get("quarantined")
-        nodes = heads.applied.settings.nodes
+        nodes = revision_state.applied.settings.nodes
         waiting = {
             node.node_id: own if node.node_id == self._cluster.node_id else known.get(node.node_id) for node in nodes
         }
@@ -445,16 +467,16 @@ class DataAdmin(Manager):
         return False
 
     def _peer_id(self) -> str:
-        heads = self._cluster.heads()
-        peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+        revision_state = self._cluster.revision_state()
+        peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
         return peer.node_id if peer else ""
 
     def _peer_name(self) -> str:
         return self._names().get(self._peer_id(), Sentence("the other gateway"))
 
     def _names(self) -> dict[str, str]:
-        heads = self._cluster.heads()
-        return {node.node_id: node.name for node in heads.applied.settings.nodes} if heads else {}
+        revision_state = self._cluster.revision_state()
+        return {node.node_id: node.name for node in revision_state.applied.settings.nodes} if revision_state else {}
 
 
 def _chosen(**fields: Any) -> Filter:
@@ -475,7 +497,8 @@ def _chosen(**fields: Any) -> Filter:
 class DataVerbs:
     """The agent's verbs for shared data. They are refused unless the database is shared."""
 
-    _data_admin: DataAdmin | None
+    def __init__(self, admin: DataAdmin | None) -> None:
+        self._data_admin = admin
 
     def _shared(self) -> DataAdmin:
         if self._data_admin is None or not self._data_admin.shared:
@@ -485,48 +508,71 @@ class DataVerbs:
             )
         return self._data_admin
 
+    @handles(api.StartComparison)
     def verify(self) -> Json:
         return self._shared().ask_passive("data_verify")
 
+    @handles(api.GetComparison)
     def verified(self) -> Json:
         return self._shared().comparison()
 
+    @handles(api.StartRepair)
     def repair_data(self) -> Json:
         return self._shared().ask_passive("data_repair")
 
-    def quarantine(self, **only: Any) -> Json:
-        return self._shared().page(Filter(**only))
+    @handles(api.ListChanges)
+    def quarantine(self, request: api.ListChanges) -> Json:
+        return self._shared().page(Filter(**request.to_json()))
 
-    def quarantine_row(self, row_id: int, node: str = "") -> Json:
-        return self._shared().ask("data_row", node, row_id=row_id)
+    @handles(api.GetChange)
+    def quarantine_row(self, request: api.GetChange) -> Json:
+        return self._shared().ask("data_row", request.node, row_id=request.row_id)
 
-    def quarantine_value(self, row_id: int, which: str, column: str, offset: int = 0, node: str = "") -> Json:
-        return self._shared().ask("data_value", node, row_id=row_id, which=which, column=column, offset=offset)
+    @handles(api.GetValue)
+    def quarantine_value(self, request: api.GetValue) -> Json:
+        return self._shared().ask(
+            "data_value",
+            request.node,
+            row_id=request.row_id,
+            which=request.which,
+            column=request.column,
+            offset=request.offset,
+        )
 
-    def discard(self, ids: list[int], node: str = "") -> Json:
-        return self._shared().ask("data_discard", node, ids=ids)
+    @handles(api.DiscardChanges)
+    def discard(self, request: api.DiscardChanges) -> Json:
+        return self._shared().ask("data_discard", request.node, ids=request.ids)
 
-    def reapply(self, row_id: int, overwrite: bool = False, node: str = "", seen: str = "") -> Json:
-        return self._shared().ask("data_reapply", node, row_id=row_id, overwrite=overwrite, seen=seen)
+    @handles(api.ReapplyChange)
+    def reapply(self, request: api.ReapplyChange) -> Json:
+        return self._shared().ask(
+            "data_reapply", request.node, row_id=request.row_id, overwrite=request.overwrite, seen=request.seen
+        )
 
-    def sweep(self, action: str, node: str = "", state: str = "", **fields: Any) -> Json:
+    @handles(api.StartBulkAction)
+    def sweep(self, request: api.StartBulkAction) -> Json:
+        fields = {name: value for name, value in request.to_json().items() if name not in ("action", "node", "state")}
         only = _chosen(**fields).bulk_arguments()
-        if action == "delete":
-            only["state"] = state
-        elif state not in ("", ACTIONS[action][0]):
+        if request.action == "delete":
+            only["state"] = request.state
+        elif request.state not in ("", ACTIONS[request.action][0]):
             raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
         # A version before 0.3 would ignore what it does not know, and act on more changes.
         verb = "data_bulk" if only.keys() & {"row", "state"} else "data_sweep"
-        return self._shared().ask(verb, node, action=action, only=only)
+        return self._shared().ask(verb, request.node, action=request.action, only=only)
 
-    def swept(self, node: str = "") -> Json:
-        return self._shared().ask("data_swept", node)
+    @handles(api.GetBulkAction)
+    def swept(self, request: api.GetBulkAction) -> Json:
+        return self._shared().ask("data_swept", request.node)
 
-    def sweep_stop(self, node: str = "") -> Json:
-        return self._shared().ask("data_sweep_stop", node)
+    @handles(api.StopBulkAction)
+    def sweep_stop(self, request: api.StopBulkAction) -> Json:
+        return self._shared().ask("data_sweep_stop", request.node)
 
-    def aside(self, node: str = "") -> Json:
-        return self._shared().archives(node)
+    @handles(api.ListArchives)
+    def aside(self, request: api.ListArchives) -> Json:
+        return self._shared().archives(request.node)
 
-    def aside_delete(self, name: str, node: str = "") -> Json:
-        return self._shared().ask("data_aside_delete", node, name=name)
+    @handles(api.DeleteArchive)
+    def aside_delete(self, request: api.DeleteArchive) -> Json:
+        return self._shared().ask("data_aside_delete", request.node, name=request.name)

@@ -32,7 +32,8 @@ MAKE_ROWS: Final = 1000
 #: Pause between batches, so that other requests reach the database, s.
 PAUSE_S: Final = 0.02
 #: Attempts per batch, and the delay between them, s.
-TRIES, RETRY_S = 5, 1.0
+TRIES = 5
+RETRY_S = 1.0
 #: The caller gets the final state if the job ends within this time, s.
 PROMPT_S: Final = 1.5
 #: Conflicting rows get further passes, because a row may depend on a later one.

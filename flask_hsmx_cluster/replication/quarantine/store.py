@@ -318,10 +318,12 @@ class _Writer:
     def take(self, stream: Iterable[bytes], fork: int, own: int) -> None:
         """Read whole transactions, and keep those after both the fork and our last promotion."""
         begin: Begin | None = None
-        wanted, first = False, 0
+        wanted = False
+        first = 0
         for message in Decoder().decode_all(stream):
             if isinstance(message, Begin):
-                begin, first = message, len(self._waiting)
+                begin = message
+                first = len(self._waiting)
                 # Decided by where the commit record begins, because that is known first; checked at the commit.
                 wanted = begin.final_lsn >= max(fork, own) and (begin.xid, begin.committed_at) not in self._known
             elif isinstance(message, Origin):
@@ -517,14 +519,16 @@ class Labels:
     """Adds labels to quarantined rows. Each table is looked up once."""
 
     def __init__(self, own: Connection, scope: Scope) -> None:
-        self._own, self._scope = own, scope
+        self._own = own
+        self._scope = scope
         self._tables: dict[Name, SharedTable | None] = {}
 
     def add(self, kept: QuarantinedRow) -> QuarantinedRow:
         name = kept.schema_name, kept.table_name
         if name not in self._tables:
             self._tables[name] = describe_tables(self._own, [Wanted(*name)]).get(name)
-        declared, versions = self._scope.find(*name), [kept.old_row, kept.new_row]
+        declared = self._scope.find(*name)
+        versions = [kept.old_row, kept.new_row]
         if kept.key and not any(versions):
             versions = [fetch_one(self._own, _LAST_VALUES, Jsonb(kept.key), Jsonb(kept.key), *name)]
         columns = declared.label if declared else ()
@@ -538,7 +542,8 @@ def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone:
     :param zone: time zone of the reader; the machine's if None.
     """
     node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    name, when = label.name_of(vars(kept)), f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
+    name = label.name_of(vars(kept))
+    when = f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
     if kept.operation == "truncate":
         return f"{name}: all rows deleted {when}"
     if kept.note == FOUND_BY_COMPARISON and kept.operation == "delete":

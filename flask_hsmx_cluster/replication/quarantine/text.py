@@ -46,7 +46,8 @@ SHOWN = 300
 #: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
 EXPORT_PAUSE_S = 0.02
 #: Attempts per page, and the delay between them, s.
-EXPORT_TRIES, EXPORT_RETRY_S = 5, 1.0
+EXPORT_TRIES = 5
+EXPORT_RETRY_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -176,7 +177,9 @@ def changes(total: int) -> str:
 
 def lines(row: dict[str, Any]) -> list[RowWords]:
     """Return a quarantined row: each column before and after the change."""
-    old, new, key = row["old_row"], row["new_row"], row["key"]
+    old = row["old_row"]
+    new = row["new_row"]
+    key = row["key"]
     before = old if old is not None else (key if row["operation"] != "insert" else None)
     return side_by_side(before, new)
 
@@ -461,13 +464,15 @@ def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
 
 def _value(row_id: int, which: str, column: str, piece: Call) -> str:
     parts: list[str] = []
-    done, length = 0, 1
+    done = 0
+    length = 1
     while done < length:
         found = _retry(piece, row_id=row_id, which=which, column=column, offset=done)
         if not found["text"]:
             break
         parts.append(found["text"])
-        done, length = done + len(found["text"]), found["length"]
+        done = done + len(found["text"])
+        length = found["length"]
     return "".join(parts)
 
 

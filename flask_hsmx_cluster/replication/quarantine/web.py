@@ -119,7 +119,8 @@ def _try_call(verb: str, **arguments: Any) -> tuple[dict[str, Any] | None, Clust
 
 def gateways_of(status: dict[str, Any]) -> list[dict[str, Any]]:
     """Return both gateways with their quarantine counts, this gateway first."""
-    data, own = status["data"] or {}, status["node"]["id"]
+    data = status["data"] or {}
+    own = status["node"]["id"]
     found = [dict(gateway) for gateway in data.get("quarantine", [])]
     return sorted(found, key=lambda gateway: gateway["node"] != own)
 
@@ -195,7 +196,9 @@ def quarantine() -> Answer:
 @needs("view")
 def quarantine_row() -> Answer:
     """Show one row with its values, before and after."""
-    status, node, row = call("status"), request.args.get("node", ""), row_id(request.args.get("id"))
+    status = call("status")
+    node = request.args.get("node", "")
+    row = row_id(request.args.get("id"))
     found = call("quarantine_row", row_id=row, node=node)
     return page(
         "quarantine_row",
@@ -225,7 +228,8 @@ def reapply() -> Answer:
     """Reapply a change's transaction on the active gateway. On a conflict, show both values and ask."""
     form = ReapplyForm()
     demand(form)
-    node, row = form.node.data or "", row_id(form.row_id.data)
+    node = form.node.data or ""
+    row = row_id(form.row_id.data)
     sure = form.overwrite.data == "1"
     if sure and not form.sure.data:
         form.sure.errors = [_("Tick this box to overwrite the current row.")]
@@ -358,7 +362,8 @@ def aside_delete_page() -> Answer:
 def aside_delete() -> Answer:
     """Delete an archive."""
     form = AsideForm()
-    node, name = request.form.get("node", ""), request.form.get("name", "")
+    node = request.form.get("node", "")
+    name = request.form.get("name", "")
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
         return _delete_page(form, node, name)
     demand(form)
@@ -389,7 +394,8 @@ def _delete_page(form: AsideForm, node: str, name: str) -> Answer:
 @needs("administer")
 def sweep_page() -> Answer:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
-    status, node = call("status"), request.args.get("node", "")
+    status = call("status")
+    node = request.args.get("node", "")
     action, wording = _action(request.args.get("action", ""))
     state = request.args.get("state", "")
     state = state if state in wording.states else wording.state
@@ -495,7 +501,8 @@ def _action(action: str) -> tuple[str, quarantine_words.ActionWords]:
 @needs("view")
 def api_data_quarantine() -> Response:
     """Return a page of rows."""
-    after, limit = request.args.get("after", 0, type=int), request.args.get("limit", Filter.limit, type=int)
+    after = request.args.get("after", 0, type=int)
+    limit = request.args.get("limit", Filter.limit, type=int)
     return _reply("quarantine", **replace(filter_from(request.args), after=after, limit=limit).page_arguments())
 
 

@@ -20,7 +20,8 @@ TIMEOUT_S = 1.5
 @blueprint.route("/network/settings", methods=["GET", "POST"])
 def network_settings() -> ResponseReturnValue:
     form = FlaskForm()  # only for its protection against forged requests: the fields depend on the ports
-    ports, stated = network.read_ports(), _stated()
+    ports = network.read_ports()
+    stated = _stated()
     typed = {port.name: request.form.get(f"addresses-{port.name}", "") for port in ports}
     typed |= {name: "\n".join(addresses) for name, addresses in stated.items() if name in typed}
     problem = None

@@ -16,7 +16,10 @@ from ..site import MONITOR, Site
 from .deed import Deeds, Do, demand_power, nothing, start_again
 from .operators import add_alias, remove_alias
 
-_KILL, _STOP, _GO_ON, _TERM = signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT, signal.SIGTERM
+_KILL = signal.SIGKILL
+_STOP = signal.SIGSTOP
+_GO_ON = signal.SIGCONT
+_TERM = signal.SIGTERM
 _REPLICATOR, _SERVICES, _FILES, _ARBITER = (
     f"flask_hsmx_cluster.{name}" for name in ("replication", "services", "files", "arbiter")
 )

@@ -10,7 +10,9 @@ from ..site import Site
 from .deed import Deeds, Do, begin_program, between, end_programs
 
 #: Loss at least and at most, %; delays of a slow cable likewise, ms, the least and what is added at random.
-_LOSS, _DELAY, _JITTER = (5, 25), (1, 30), (5, 60)
+_LOSS = (5, 25)
+_DELAY = (1, 30)
+_JITTER = (5, 60)
 
 
 def _cable(verb: str, *arguments: str) -> Do:

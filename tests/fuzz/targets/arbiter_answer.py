@@ -85,7 +85,8 @@ class Fuzzed(Target):
         ]
 
     def take(self, data: bytes) -> bool:
-        answers, self._told = _answers(data), _Line()
+        answers = _answers(data)
+        self._told = _Line()
         process = ArbiterWorker(self._told, self._told)  # type: ignore[arg-type]
         self._etcd = process._etcd = Etcd(_STATED)
         trusting: Any = SimpleNamespace(wrap_socket=lambda _plain, server_hostname: Connection(answers))

@@ -32,7 +32,8 @@ class Fuzzed(Target):
         column = b"\1id\0" + struct.pack("!IiB", 20, -1, 0) + b"note\0" + struct.pack("!Ii", 25, -1)
         relation = b"R" + struct.pack("!I", 7) + b"public\0voucher\0d" + struct.pack("!H", 2) + column
         row = struct.pack("!H", 2) + b"t\0\0\0\x011" + b"n"
-        begin, commit = b"B" + struct.pack("!QqI", 9, 5, 3), b"C" + struct.pack("!BQQq", 0, 8, 9, 5)
+        begin = b"B" + struct.pack("!QqI", 9, 5, 3)
+        commit = b"C" + struct.pack("!BQQq", 0, 8, 9, 5)
         head = struct.pack("!I", 7)
         return [
             _course(begin, relation, b"I" + head + b"N" + row, commit),
@@ -42,7 +43,8 @@ class Fuzzed(Target):
         ]
 
     def take(self, data: bytes) -> bool:
-        self.handled_s, taken = 0.0, False
+        self.handled_s = 0.0
+        taken = False
         for decoder in (Decoder(), Decoder(lambda relation: 1)):
             for message in _messages(data):
                 before = dict[int, Relation](decoder._relations)

@@ -8,7 +8,7 @@ from typing import Any
 
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.control_server import ControlServer
-from flask_hsmx_cluster.agent.store.store import PeerFacts
+from flask_hsmx_cluster.agent.store.store import PeerInfo
 from flask_hsmx_cluster.control import MAX_LINE, VERBS
 from flask_hsmx_cluster.errors import ClusterError
 from tests.unit.gateways import ENDS_OF_B
@@ -88,7 +88,7 @@ class Fuzzed(Target):
         # What answers or does not is another target's business, and waiting for it costs executions.
         service._interfaces.watch = lambda: ""
         facts = self._of.world.a.store.peer()
-        assert isinstance(facts, PeerFacts)
+        assert isinstance(facts, PeerInfo)
 
     def seeds(self) -> list[bytes]:
         settings = self._of.world.a.service.settings()["settings"]
@@ -103,7 +103,8 @@ class Fuzzed(Target):
             verb, arguments, _user = control_server._parse(self._of.specific(data))
             answer = self._server._carry_out(verb, arguments)
         except ClusterError as error:
-            answer, taken = error.as_dict(), False
+            answer = error.as_dict()
+            taken = False
         else:
             taken = True
         if len(json.dumps(answer)) > MAX_LINE:

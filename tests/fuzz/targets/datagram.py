@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.heartbeat.datagram import LONGEST, EvictionNotice
+from flask_hsmx_cluster.heartbeat.datagram import LONGEST, Codec, EvictionNotice
 
 from ..target import Broken, Target
-from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Codec, Heartbeats, _Counting
+from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Heartbeats, _Counting
 
 
 class Fuzzed(Target):

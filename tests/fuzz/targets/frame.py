@@ -6,11 +6,12 @@ from collections.abc import Hashable
 from ipaddress import ip_address
 
 from flask_hsmx_cluster.decision import evidence
+from flask_hsmx_cluster.heartbeat.datagram import Codec
 from flask_hsmx_cluster.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
 from tests.unit.heartbeat.test_runtime import PEER_MAC
 
 from ..target import Broken, Target
-from .heartbeats import BEAT, KEY, TAGS, Codec, Heartbeats, _Counting
+from .heartbeats import BEAT, KEY, TAGS, Heartbeats, _Counting
 
 _STRANGER = b"\2\0\0\0\0\x77"
 
@@ -56,7 +57,8 @@ class Fuzzed(Target):
         return isinstance(parse(data), AddressClaim | OtherFrame)
 
     def state(self) -> Hashable:
-        runtime, port = self._of.runtime, self._of.core.ports["lan0"]
+        runtime = self._of.runtime
+        port = self._of.core.ports["lan0"]
         return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._of.core.role
 
     def check_bounds(self) -> None:

@@ -16,7 +16,11 @@ from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds, UdpPat
 from flask_hsmx_cluster.linux.packet_socket import PortSocket
 from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 
-A, B, CLUSTER, KEY, RETIRED = b"\xaa" * 16, b"\xbb" * 16, b"c" * 8, b"k" * 32, b"o" * 32
+A = b"\xaa" * 16
+B = b"\xbb" * 16
+CLUSTER = b"c" * 8
+KEY = b"k" * 32
+RETIRED = b"o" * 32
 TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
 BEAT = Heartbeat(
     MessageType.BEAT,
@@ -70,11 +74,14 @@ class Heartbeats:
         self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
         self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
         self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
-        self.udp_socket, self.wire_socket = Socket(), Socket()
+        self.udp_socket = Socket()
+        self.wire_socket = Socket()
         self.udp._socket = self.udp._inbox = self.udp_socket  # type: ignore[assignment]
         self.port = self.runtime.watched["lan0"]
         self.port.wire = wire = object.__new__(PortSocket)
-        wire.port, wire.index, wire.mac = "lan0", 2, MAC
+        wire.port = "lan0"
+        wire.index = 2
+        wire.mac = MAC
         wire._socket = wire._inbox = self.wire_socket  # type: ignore[assignment]
         self.port.shared = frozenset({"10.0.0.100", "10.0.0.101", "2001:db8::1"})
         self.runtime.udp["sync"] = self.udp

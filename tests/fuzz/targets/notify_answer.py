@@ -58,7 +58,8 @@ class Fuzzed(Target):
         with reached(Connection(repeat(data))):
             for send, target in ((mail.send, _MAIL), (webhook.send, _HOOK)):
                 try:
-                    told, taken = send(target, MESSAGE), True
+                    told = send(target, MESSAGE)
+                    taken = True
                 except (DeliveryFailed, PartlyDelivered) as error:
                     told = f"{error.message} {error.remedy}"
                 if len(told) > MAX_SHOWN:

@@ -24,7 +24,8 @@ class Fuzzed(Target):
 
     def __init__(self) -> None:
         self._of = FuzzPair(formed=False)
-        self._step, self._answer = -1, b""
+        self._step = -1
+        self._answer = b""
         self._heard: list[bytes] = []
 
     def _join(self) -> None:
@@ -42,7 +43,8 @@ class Fuzzed(Target):
             self._of.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def seeds(self) -> list[bytes]:
-        self._step, self._heard = -1, []
+        self._step = -1
+        self._heard = []
         self._join()
         heard = list(self._heard)
         self.renew()
@@ -52,7 +54,8 @@ class Fuzzed(Target):
         data, self._step = self._of.specific(data), len(data) % 6
         try:
             told = json.loads(data)
-            self._step, self._answer = int(told["step"]) % 6, json.dumps(told["answer"]).encode()
+            self._step = int(told["step"]) % 6
+            self._answer = json.dumps(told["answer"]).encode()
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             self._answer = data
         before = self._of.stored(*_NOTED, gateway="B")

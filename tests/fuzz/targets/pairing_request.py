@@ -10,6 +10,7 @@ from typing import Any
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.peer import pairing
+from flask_hsmx_cluster.peer.invitation import Creator
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
 
@@ -52,7 +53,7 @@ class Fuzzed(Target):
         self._joiner: pairing.Joiner | None = None
 
     def _facts(self) -> dict[str, Any]:
-        cluster = self._of.world.b.service._cluster
+        cluster = self._of.world.b.agent.cluster
         return cluster.facts(cluster.heartbeat.ports()).to_dict()
 
     def seeds(self) -> list[bytes]:
@@ -96,7 +97,7 @@ class Fuzzed(Target):
 
     def check_bounds(self) -> None:
         self._of.check_bounds()
-        offerer = self._of.world.a.service._creator._offerer
+        offerer = self._of.world.a.agent.get(Creator)._offerer
         if offerer is not None and len(offerer._sessions) > pairing.MAX_SESSIONS:
             raise Broken("joiners fill the memory")
 

@@ -9,6 +9,7 @@ from typing import Any
 from flask_hsmx_cluster.control import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.peer.http_client import PeerRoute
+from flask_hsmx_cluster.settings.sync import SettingsSync
 
 from ..pair import EVENTS, FuzzPair, conversation
 from ..target import Broken, Target, line
@@ -33,8 +34,9 @@ class Fuzzed(Target):
         ) -> bytes:
             return self._of.sealed_answer(body, self._answer)
 
-        world.a.service._rpc._post = post
-        service, other = world.a.service, self._of.ids[1]
+        world.a.agent.rpc._post = post
+        service = world.a.service
+        other = self._of.ids[1]
         data: Any = service._data
         self._calls = [
             service.peer_ports,
@@ -67,8 +69,8 @@ class Fuzzed(Target):
         ]
 
     def _deliver(self) -> object:
-        self._of.world.a.service._revisions._peer_differs = True
-        return self._of.world.a.service._revisions.deliver()
+        self._of.world.a.agent.get(SettingsSync)._peer_differs = True
+        return self._of.world.a.agent.get(SettingsSync).deliver()
 
     def _edited(self) -> tuple[Any, int]:
         held = self._of.world.a.service.settings()
@@ -86,14 +88,16 @@ class Fuzzed(Target):
         data, number = self._of.specific(data), len(data)
         try:
             told = json.loads(data)
-            number, self._answer = int(told["call"]), self._of.signed(json.dumps(told["answer"]).encode())
+            number = int(told["call"])
+            self._answer = self._of.signed(json.dumps(told["answer"]).encode())
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             self._answer = data
         try:
             found = self._calls[number % len(self._calls)]()
             found = list(found) if hasattr(found, "__next__") else found  # type: ignore[call-overload]
         except ClusterError as error:
-            found, refused = error.as_dict(), True
+            found = error.as_dict()
+            refused = True
         else:
             refused = False
         if len(json.dumps(found, default=vars)) > MAX_LINE:

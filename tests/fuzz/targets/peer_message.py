@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 from collections.abc import Hashable
 
+from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, NO_INCARNATION, seal_request
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.heartbeat.topology import Key
-from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, NO_INCARNATION, seal_request
 
 from ..pair import ADDRESS_OF, FuzzPair
 from ..target import Broken, Target
@@ -38,11 +38,11 @@ class Fuzzed(Target):
         raise Broken("what was not sealed with the cluster's key was answered")
 
     def state(self) -> Hashable:
-        receiver = self._of.world.a.service._rpc._receiver
+        receiver = self._of.world.a.agent.rpc._receiver
         return self._of.stored(), receiver and (receiver.incarnation, len(receiver._seen))
 
     def check_bounds(self) -> None:
-        receiver = self._of.world.a.service._rpc._receiver
+        receiver = self._of.world.a.agent.rpc._receiver
         if receiver is not None and len(receiver._seen) > MAX_REMEMBERED:
             raise Broken("requests fill the memory")
 

@@ -31,7 +31,8 @@ class Fuzzed(Target):
             SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=self._directory.name, HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03"
         )
         HSMXCluster(app, permission=lambda action: False)
-        self._app, self._asked = app, list[Any]()
+        self._app = app
+        self._asked = list[Any]()
         self._agent = mock.patch("flask_hsmx_cluster.web.relay.state", lambda: SimpleNamespace(call=self._call))
         self._agent.start()
 
@@ -45,7 +46,8 @@ class Fuzzed(Target):
         return [bytes((0, 0, 0)) + b"HSMs" + bytes(99), bytes((1, 0, 5)) + b"HSMp", bytes((0, 2, 1)), b"\0\1\2x"]
 
     def take(self, data: bytes) -> bool:
-        how, body = data[:3].ljust(3, b"\0"), data[3:]
+        how = data[:3].ljust(3, b"\0")
+        body = data[3:]
         length = _LENGTHS[how[2] % len(_LENGTHS)] if how[2] else str(len(body))
         path = ("/pair", "/peer")[how[0] & 1]
         status: list[str] = []

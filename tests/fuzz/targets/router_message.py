@@ -41,7 +41,8 @@ class Fuzzed(Target):
     longest = 128
 
     def __init__(self) -> None:
-        self._socket, self._now = _Socket(), 1000.0
+        self._socket = _Socket()
+        self._now = 1000.0
         wire = object.__new__(AdvertisingSocket)
         wire._socket = self._socket  # type: ignore[assignment]
         port = AdvertisedPort(Advertisement(), IPv6Address("fe80::5"), 2, "lan0", 2, b"\2" * 6)

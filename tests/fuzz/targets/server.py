@@ -19,7 +19,9 @@ class _Stream(io.RawIOBase):
     """Bytes, and then spaces for as long as anybody reads; of no bytes it is only the end."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._ends, self._beyond = io.BytesIO(data), not data, 0
+        self._data = io.BytesIO(data)
+        self._ends = not data
+        self._beyond = 0
 
     def readable(self) -> bool:
         return True

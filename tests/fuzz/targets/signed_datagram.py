@@ -26,17 +26,21 @@ class Fuzzed(Target):
     def seeds(self) -> list[bytes]:
         signed = Heartbeats().other.encode(BEAT, TAGS["sync"], 1.0)[:-32]
         body = signed[_HEADER.size :]
-        one, whole = bytes((0x03, len(body))) + body, bytes((0x0B, len(signed))) + signed
+        one = bytes((0x03, len(body))) + body
+        whole = bytes((0x0B, len(signed))) + signed
         return [one, one * 5, whole, one + whole, bytes((0x1D, len(body))) + body]
 
     def take(self, data: bytes) -> bool:
         of = Heartbeats()
         of.greet()
-        self.handled_s, at = 0.0, 0
+        self.handled_s = 0.0
+        at = 0
         with of.clock():
             while at + 2 <= len(data):
-                how, length = data[at], data[at + 1]
-                told, at = data[at + 2 : at + 2 + length], at + 2 + length
+                how = data[at]
+                length = data[at + 1]
+                told = data[at + 2 : at + 2 + length]
+                at = at + 2 + length
                 of.now += _PASSES_S[how & 7]
                 tag = TAGS["ethernet" if how & 16 else "sync"]
                 true = of.other.encode(BEAT, tag, of.now)[:-32]

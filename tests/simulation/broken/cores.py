@@ -110,7 +110,8 @@ class OnLine(Visitor):
 
     def __init__(self, operator: str, line: int, nth: int) -> None:
         self.operator = get_operator(f"core/{operator}")()
-        self.line, self.nth = line, nth
+        self.line = line
+        self.nth = nth
 
     def visit(self, node: Any) -> Any:
         for index, ((line, _column), _end) in enumerate(self.operator.mutation_positions(node)):

@@ -59,7 +59,9 @@ class Judge:
     """
 
     def __init__(self, seeds: int, minutes: float, scenarios: bool = True) -> None:
-        self.seeds, self.minutes, self.scenarios = seeds, minutes, scenarios
+        self.seeds = seeds
+        self.minutes = minutes
+        self.scenarios = scenarios
         self._shipped: dict[int, str] = {}
         self._lock = Lock()
 
@@ -74,7 +76,9 @@ class Judge:
             root = Path(directory)
             make_copy(root)
             core.apply(root)
-            who, by, runs = "", "", 0
+            who = ""
+            by = ""
+            runs = 0
             while runs < self.seeds and not by:
                 runs += 1
                 try:

@@ -23,8 +23,10 @@ JUDGE = Judge(seeds=6, minutes=10, scenarios=False)
 
 def test_half_of_them_are_made_by_a_tool() -> None:
     makers = Counter(core.maker for core in CORES)
-    assert makers["hand"] >= 12 and makers["cosmic-ray"] >= 12
-    assert len({core.name for core in CORES}) == len(CORES) and all(core.idea for core in CORES)
+    assert makers["hand"] >= 12
+    assert makers["cosmic-ray"] >= 12
+    assert len({core.name for core in CORES}) == len(CORES)
+    assert all(core.idea for core in CORES)
 
 
 @pytest.mark.parametrize("core", CORES, ids=lambda core: core.name)

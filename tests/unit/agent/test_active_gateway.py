@@ -36,7 +36,8 @@ def wire(monkeypatch: Any) -> Any:
 
 def test_both_gateways_say_the_same_and_each_term_is_asked_for_once(wire: Any) -> None:
     node = dict(ACTIVE)
-    passive, active = ActiveGateway(wire, dict), ActiveGateway(wire, lambda: {"node": node})
+    passive = ActiveGateway(wire, dict)
+    active = ActiveGateway(wire, lambda: {"node": node})
     expected = {"id": "b", "name": "gateway-b", "since_s": 600.0, "why": "it was asked"}
     assert active.status(node, PASSIVE) == passive.status(PASSIVE, node) == passive.status(PASSIVE, node) == expected
     assert wire.asked == 1

@@ -34,7 +34,7 @@ def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
 ) -> None:
     now = world.b.service._started_at + 86400
     monkeypatch.setattr(agent_status, "boot_time_s", lambda: now)
-    world.b.service.step_aside()
+    world.b.agent.cluster.withdraw()
     world.b.service.status()
     now += 7
     status = world.b.service.status()
@@ -53,14 +53,15 @@ def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
 
 
 def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    world.b.service.step_aside()
+    world.b.agent.cluster.withdraw()
     monkeypatch.setattr(world.b.heartbeat, "alarms", list)
     monkeypatch.setattr(world.b.heartbeat, "snapshot", None)
-    assert world.b.service.periodic_jobs()["alarms"][1]() == "1 alarms"
+    assert world.b.jobs()["alarms"][1]() == "1 alarms"
 
 
 def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
-    service, woken = world.a.service, []
+    service = world.a.service
+    woken = []
     service._soon = woken.append
     jobs = service.periodic_jobs()
     jobs["put settings in force"][1]()

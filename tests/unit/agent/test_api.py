@@ -11,11 +11,12 @@ import pytest
 
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.rpc.envelope import SealProblem
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.interfaces.other_managers import OtherManager
 from flask_hsmx_cluster.linux.clock import Moment
-from flask_hsmx_cluster.peer.rpc import SealProblem
 from flask_hsmx_cluster.preflight import runner
+from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import FakeHeartbeat, Stop, World, deliver, full_disk, hold_s, port, settings_of_one
 
 pytestmark = pytest.mark.slow
@@ -30,7 +31,7 @@ def test_a_change_is_in_force_on_both(world: World, author: str) -> None:
     for gateway in (world.a, world.b):
         settings = gateway.service.settings()
         assert (settings["revision"], settings["author"], settings["pending"]) == (3, author, False)
-        assert gateway.store.heads().prepared is None
+        assert gateway.store.revision_state().prepared is None
 
 
 def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
@@ -42,7 +43,8 @@ def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
     apply = world.a.heartbeat.apply
     monkeypatch.setattr(world.a.heartbeat, "apply", lambda membership: (seen.append(there.expected), apply(membership)))
     world.edited("A", boot_hold_s=7)
-    assert seen and seen[0] == 1
+    assert seen
+    assert seen[0] == 1
 
 
 def test_what_was_edited_from_an_older_revision_is_refused(world: World) -> None:
@@ -60,7 +62,7 @@ def test_nonsense_is_refused_with_the_field(world: World) -> None:
     with pytest.raises(ChecksFailed) as failed:
         world.edited("A", lease_s=1)
     assert {finding.field for finding in failed.value.findings} == {"advanced.lease_s"}
-    assert world.a.store.heads().applied.number == 2
+    assert world.a.store.revision_state().applied.number == 2
 
 
 def test_members_do_not_come_and_go_by_editing(world: World) -> None:
@@ -104,19 +106,22 @@ def test_a_kernel_that_refuses_leaves_the_former_settings(world: World, name: st
             {**world.a.service.settings()["settings"], "advanced": {"boot_hold_s": 7}}, 2
         )
     assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
-    assert world.a.store.heads().prepared is None and world.b.store.heads().prepared is None
+    assert world.a.store.revision_state().prepared is None
+    assert world.b.store.revision_state().prepared is None
 
 
 def test_the_absent_gateway_gets_the_change_later(world: World) -> None:
     world.cut = True
     assert world.edited("A", boot_hold_s=7) == {"revision": 3, "delivered": False, "unprobed": 0}
     assert world.edited("A", boot_hold_s=8) == {"revision": 4, "delivered": False, "unprobed": 0}
-    assert world.a.service.settings()["pending"] and world.a.service.status()["cluster"]["pending"]
+    assert world.a.service.settings()["pending"]
+    assert world.a.service.status()["cluster"]["pending"]
     assert "absent" in str(deliver(world.a))
     world.cut = False
     assert deliver(world.a) == "same"
     assert (hold_s(world.a), hold_s(world.b)) == (8, 8)
-    assert not world.a.service.settings()["pending"] and not world.b.service.settings()["pending"]
+    assert not world.a.service.settings()["pending"]
+    assert not world.b.service.settings()["pending"]
     assert deliver(world.a) == "nothing to deliver"
 
 
@@ -125,7 +130,7 @@ def test_a_returning_gateway_fetches_by_itself(world: World) -> None:
     world.edited("A", boot_hold_s=7)
     world.cut = False
     world.restart("B")
-    world.b.service.on_peer_revision(3)
+    world.b.agent.get(SettingsSync).on_peer_revision(3)
     assert deliver(world.b) == "adopted"
     assert hold_s(world.b) == 7
 
@@ -136,18 +141,21 @@ def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(
     told = world.a.service.settings()
     world.a.service.propose({**told["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
     world.cut = False
-    world.b.service.on_peer_revision(3)
+    world.b.agent.get(SettingsSync).on_peer_revision(3)
     for gateway in (world.a, world.b):
         assert "10.20.0.100 is not in a subnet that B has" in str(deliver(gateway))
         status = gateway.service.status()
         alarm = next(one for one in status["alarms"] if one["key"] == "settings_unfit")
-        assert "10.20.0.100" in alarm["text"] and alarm["remedy"]
-        assert not status["readiness"]["ready"] and not gateway.service.situation()["readiness"]["ready"]
+        assert "10.20.0.100" in alarm["text"]
+        assert alarm["remedy"]
+        assert not status["readiness"]["ready"]
+        assert not gateway.agent.status.get_summary()["readiness"]["ready"]
     for ask in (world.a.service.failover, world.b.service.failover, lambda: world.a.service.maintenance(True)):
         with pytest.raises(RequestRefused, match="has other settings"):
             ask()
     world.b.heartbeat.own_ports[0]["addresses"].append("10.20.0.2/24")
-    assert deliver(world.a) == "same" and deliver(world.b) == "same"
+    assert deliver(world.a) == "same"
+    assert deliver(world.b) == "same"
     for gateway in (world.a, world.b):
         assert not gateway.service.status()["alarms"]
     assert world.a.service.failover()
@@ -165,7 +173,8 @@ def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
     assert (hold_s(world.a), hold_s(world.b)) == (7, 7)  # A is the active one
     for gateway in (world.a, world.b):
         settings = gateway.service.settings()
-        assert settings["author"] == "A" and settings["conflict"]["author"] == "B"
+        assert settings["author"] == "A"
+        assert settings["conflict"]["author"] == "B"
         assert settings["conflict"]["settings"]["advanced"]["boot_hold_s"] == 9
         assert settings["conflict"]["mine"] == (gateway is world.b)
         assert [alarm["key"] for alarm in gateway.service.status()["alarms"]] == ["settings_conflict"]
@@ -176,7 +185,8 @@ def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
     assert world.b.service.resolve_conflict(keep) == {"revision": 4}
     wanted = 9 if keep == "mine" else 7
     assert (hold_s(world.a), hold_s(world.b)) == (wanted, wanted)
-    assert not world.a.service.settings()["conflict"] and not world.b.service.settings()["conflict"]
+    assert not world.a.service.settings()["conflict"]
+    assert not world.b.service.settings()["conflict"]
     with pytest.raises(ClusterError, match="nothing to choose"):
         world.b.service.resolve_conflict("mine")
 
@@ -194,20 +204,22 @@ def test_a_crash_after_each_message_heals(world: World, author: str, at: int, de
     world.tap = lambda _to, _path, deliver: deliver()
     world.restart(author)
     for gateway in (world.a, world.b, world.a, world.b):
-        gateway.service.on_peer_revision(0)
+        gateway.agent.get(SettingsSync).on_peer_revision(0)
         deliver(gateway)
     assert hold_s(world.a) == hold_s(world.b)
     for gateway in (world.a, world.b):
-        assert gateway.store.heads().conflict is None and not gateway.service.settings()["pending"]
+        assert gateway.store.revision_state().conflict is None
+        assert not gateway.service.settings()["pending"]
     other = world.gateways["B" if author == "A" else "A"]
-    other.service._revisions._prepared_at = float("-inf")  # what the dead author prepared has aged
-    assert world.edited("A", boot_hold_s=11)["delivered"] and hold_s(world.b) == 11
+    other.agent.get(SettingsSync)._prepared_at = float("-inf")  # what the dead author prepared has aged
+    assert world.edited("A", boot_hold_s=11)["delivered"]
+    assert hold_s(world.b) == 11
 
 
 def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def power_off(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
         answer = deliver()
-        if world.b.store.heads().prepared is not None:
+        if world.b.store.revision_state().prepared is not None:
             raise PeerUnavailable("The other gateway is off.")
         return answer
 
@@ -221,7 +233,8 @@ def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeyp
         disk.setattr(NodeStore, "save_heads", full)
         assert world.restart("B").heartbeat.role == "passive"
     deliver(world.a)
-    assert hold_s(world.b) == 7 and world.b.store.heads().prepared is None
+    assert hold_s(world.b) == 7
+    assert world.b.store.revision_state().prepared is None
 
 
 # -- the rest -----------------------------------------------------------------------------------------------------
@@ -238,7 +251,7 @@ def test_failover_from_either_side(world: World) -> None:
 
 
 def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(world: World) -> None:
-    upgraded = world.a.service._cluster
+    upgraded = world.a.agent.cluster
     upgraded.config = replace(upgraded.config, firmware_version="5.4")
     with full_disk(world.b.store):
         assert world.a.service.peer_ports()["node_name"] == "B"
@@ -250,56 +263,66 @@ def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(
 
 def test_settings_that_a_late_port_kept_out_of_force_come_into_force_with_it(world: World) -> None:
     """At boot a port may come up later than the agent: the gateway must not stay out of its cluster for that."""
-    heartbeat, job = world.b.heartbeat, world.b.service.periodic_jobs()["put settings in force"][1]
+    heartbeat = world.b.heartbeat
+    job = world.b.jobs()["put settings in force"][1]
     assert job() == "in force"
-    heartbeat.membership, heartbeat.refuse = None, "There is no port lan0 on this gateway."
-    world.b.service.start()
-    assert "no port lan0" in (job() or "") and heartbeat.membership is None
+    heartbeat.membership = None
+    heartbeat.refuse = "There is no port lan0 on this gateway."
+    world.b.agent.membership.resume()
+    assert "no port lan0" in (job() or "")
+    assert heartbeat.membership is None
     heartbeat.refuse = ""
-    assert job() == "in force" and heartbeat.membership == world.b.service.membership()
+    assert job() == "in force"
+    assert heartbeat.membership == world.b.agent.cluster.membership()
     applied = len(heartbeat.applied)
     assert job() == "in force" and len(heartbeat.applied) == applied, "once"
 
 
 def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -> None:
-    service, heartbeat = world.b.service, world.b.heartbeat
+    service = world.b.service
+    heartbeat = world.b.heartbeat
 
     def alarms() -> list[str]:
         return [alarm["key"] for alarm in service.status()["alarms"]]
 
     assert "settings_not_in_force" not in alarms()
-    heartbeat.membership, heartbeat.role, heartbeat.refuse = (
-        None,
-        "standalone",
-        "There is no port lan0 on this gateway.",
-    )
+    heartbeat.membership = None
+    heartbeat.role = "standalone"
+    heartbeat.refuse = "There is no port lan0 on this gateway."
     service.start()
     found = service.status()
-    assert found["node"]["role"] == "standalone" and found["node"]["phase"] == "out_of_force"
-    assert "not in force: There is no port lan0" in found["node"]["why"] and found["cluster"]["revision"] == 2
-    assert not found["readiness"]["ready"] and "not in force" in found["readiness"]["reasons"][0]
+    assert found["node"]["role"] == "standalone"
+    assert found["node"]["phase"] == "out_of_force"
+    assert "not in force: There is no port lan0" in found["node"]["why"]
+    assert found["cluster"]["revision"] == 2
+    assert not found["readiness"]["ready"]
+    assert "not in force" in found["readiness"]["reasons"][0]
     (alarm,) = found["alarms"]
-    assert alarm["severity"] == "critical" and "no port lan0" in alarm["text"] and "Mend it." in alarm["remedy"]
+    assert alarm["severity"] == "critical"
+    assert "no port lan0" in alarm["text"]
+    assert "Mend it." in alarm["remedy"]
     heartbeat.refuse = "No buffer space"
     job = service.periodic_jobs()["put settings in force"][1]
     job()
     assert "No buffer space" in service.status()["node"]["why"], "the present reason, not the first one"
     heartbeat.refuse = ""
     job()
-    assert alarms() == [] and service.status()["node"]["role"] == "passive"
+    assert alarms() == []
+    assert service.status()["node"]["role"] == "passive"
 
 
 def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> None:
-    service, heartbeat = world.b.service, world.b.heartbeat
-    heartbeat.membership, heartbeat.role, heartbeat.refuse = (
-        None,
-        "standalone",
-        "There is no port lan0 on this gateway.",
-    )
+    service = world.b.service
+    heartbeat = world.b.heartbeat
+    heartbeat.membership = None
+    heartbeat.role = "standalone"
+    heartbeat.refuse = "There is no port lan0 on this gateway."
     service.start()
     service.leave(force=True)
     found = service.status()
-    assert found["alarms"] == [] and found["cluster"] is None and found["node"].get("phase") != "out_of_force"
+    assert found["alarms"] == []
+    assert found["cluster"] is None
+    assert found["node"].get("phase") != "out_of_force"
 
 
 def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
@@ -309,7 +332,7 @@ def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
     world.b.store.set_maintenance_until(Moment.after(-5))
     world.restart("B")
     assert world.b.heartbeat.maintenance_left_s == 0
-    world.b.service.periodic_jobs()["housekeeping"][1]()
+    world.b.jobs()["housekeeping"][1]()
     assert world.b.store.maintenance_until() is None
     world.b.service.maintenance(True, 600)
     assert world.b.service.maintenance(False, 600)["on"] is False
@@ -346,7 +369,8 @@ def test_status_has_the_documented_keys(world: World) -> None:
         "next_step",
     }
     assert {"id", "name", "role", "firmware", "version", "protocol"} <= set(status["node"])
-    assert status["peer"]["firmware"] == "5.3" and status["cluster"]["revision"] == 2
+    assert status["peer"]["firmware"] == "5.3"
+    assert status["cluster"]["revision"] == 2
 
 
 def test_ports_of_both(world: World) -> None:
@@ -369,7 +393,8 @@ def test_preflight_of_a_formed_and_an_unformed_gateway(world: World) -> None:
     for gateway in (world.a, world.b):
         gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     report = world.a.service.preflight()
-    assert report["findings"] == [] and all(check["ok"] for check in report["checked"])
+    assert report["findings"] == []
+    assert all(check["ok"] for check in report["checked"])
     assert {"settings", "carrier", "virtual_ip", "disk"} <= {check["key"] for check in report["checked"]}
     world.b.service.leave()
     assert [check["key"] for check in world.b.service.preflight()["checked"]] == ["disk", "files"]
@@ -403,7 +428,7 @@ def test_peer_messages_that_are_none_are_counted(world: World) -> None:
     for message in (b"junk", b"HSMs" + bytes(200)):
         with pytest.raises(RequestRefused, match="not accepted"):
             world.a.service.peer(base64.b64encode(message).decode(), "127.0.0.1")
-    assert world.a.service._rpc.refused[SealProblem.MALFORMED] == 1
+    assert world.a.agent.rpc.refused[SealProblem.MALFORMED] == 1
     assert world.a.service.status()["counters"]["peer_refused_malformed"] == 1
 
 
@@ -422,7 +447,7 @@ def test_an_answer_of_the_other_gateway_that_nobody_could_show_is_none(
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", lambda _sealed, _request: answer)
     with pytest.raises(PeerUnavailable, match="cannot be read"):
-        world.a.service._rpc.ask("hello")
+        world.a.agent.rpc.ask("hello")
 
 
 STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ffff:192.0.2.9"]
@@ -430,7 +455,7 @@ STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ff
 
 @pytest.mark.parametrize("address", STRANGE)
 def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str) -> None:
-    assert not world.a.service._cluster.is_peer_address(address)
+    assert not world.a.agent.cluster.is_peer_address(address)
     world.tap = lambda to, path, deliver: world.answer_from(address) if path.endswith("/peer") else deliver()
     with pytest.raises(ClusterError, match="address that is not"):
         world.b.service.failover()
@@ -439,7 +464,7 @@ def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str)
 
 @pytest.mark.parametrize("address", ["10.9.0.2", "::ffff:10.9.0.2", "127.0.0.1", "::1"])
 def test_link_addresses_and_a_web_server_in_front_are_fine(world: World, address: str) -> None:
-    assert world.a.service._cluster.is_peer_address(address)
+    assert world.a.agent.cluster.is_peer_address(address)
 
 
 def test_replayed_peer_messages_are_refused(world: World) -> None:
@@ -458,7 +483,8 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
     heartbeat = FakeHeartbeat(2)
     heartbeat.own_ports = [{**port, "mac": port["mac"].replace("02:00", "02:99")} for port in heartbeat.own_ports]
     clone = world.start("B", heartbeat)
-    assert heartbeat.membership is None and not clone.service.settings()["formed"]
+    assert heartbeat.membership is None
+    assert not clone.service.settings()["formed"]
     assert [alarm["key"] for alarm in clone.service.status()["alarms"]] == ["foreign_machine"]
     assert "foreign_machine" in clone.event_kinds()
     with pytest.raises(RequestRefused):
@@ -474,23 +500,30 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
             advanced={"preferred": shown},
         )
     )
-    assert clone.store.node_id != node_id and heartbeat.membership is not None
+    assert clone.store.node_id != node_id
+    assert heartbeat.membership is not None
     settings = clone.service.settings()["settings"]
-    assert node_id not in str(settings) and settings["advanced"]["preferred"] == clone.store.node_id
+    assert node_id not in str(settings)
+    assert settings["advanced"]["preferred"] == clone.store.node_id
 
 
 def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World) -> None:
     world.b.service.maintenance(True, 600)
     world.b.store.close()
     heartbeat = FakeHeartbeat(2)
-    cards, heartbeat.own_ports = heartbeat.own_ports, [port("new0", "02:99:00:00:00:01")]
+    cards = heartbeat.own_ports
+    heartbeat.own_ports = [port("new0", "02:99:00:00:00:01")]
     late = world.start("B", heartbeat)
-    job = late.service.periodic_jobs()["put settings in force"][1]
-    assert "not the machine" in (job() or "") and heartbeat.membership is None
+    job = late.jobs()["put settings in force"][1]
+    assert "not the machine" in (job() or "")
+    assert heartbeat.membership is None
     assert late.event_kinds().count("foreign_machine") == 1
     heartbeat.own_ports = [*heartbeat.own_ports, cards[1]]
-    assert job() == "in force" and hold_s(late) == 3 and heartbeat.maintenance_left_s > 0
-    assert late.service.status()["alarms"] == [] and world.a.service.peer_ports()["node_name"] == "B"
+    assert job() == "in force"
+    assert hold_s(late) == 3
+    assert heartbeat.maintenance_left_s > 0
+    assert late.service.status()["alarms"] == []
+    assert world.a.service.peer_ports()["node_name"] == "B"
 
 
 def test_virtual_devices_say_nothing_about_the_machine(world: World) -> None:
@@ -504,11 +537,14 @@ def test_virtual_devices_say_nothing_about_the_machine(world: World) -> None:
 def test_a_cloned_disk_whose_network_cards_come_up_late_stays_out(world: World) -> None:
     world.b.store.close()
     heartbeat = FakeHeartbeat(2, refuse="There is no port lan0 on this gateway.")
-    strange, heartbeat.own_ports = [port("lan0", "02:99:00:00:00:01")], []
+    strange = [port("lan0", "02:99:00:00:00:01")]
+    heartbeat.own_ports = []
     clone = world.start("B", heartbeat)
-    heartbeat.own_ports, heartbeat.refuse = strange, ""
-    assert "not the machine" in (clone.service.periodic_jobs()["put settings in force"][1]() or "")
-    assert heartbeat.membership is None and not clone.service.settings()["formed"]
+    heartbeat.own_ports = strange
+    heartbeat.refuse = ""
+    assert "not the machine" in (clone.jobs()["put settings in force"][1]() or "")
+    assert heartbeat.membership is None
+    assert not clone.service.settings()["formed"]
 
 
 def test_a_store_that_cannot_be_put_in_force_at_start_is_told(world: World) -> None:
@@ -530,10 +566,11 @@ def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
         "checked"
     ]
     assert "port_managed" in {finding["key"] for finding in report["findings"]}
-    _period, look = world.a.service.periodic_jobs()["network managers"]
+    _period, look = world.a.jobs()["network managers"]
     assert "systemd-networkd manages lan0" in str(look())
     (alarm,) = [one for one in world.a.service.status()["alarms"] if one["key"] == "port_managed"]
-    assert alarm["severity"] == "warning" and "KeepConfiguration=yes" in alarm["remedy"]
+    assert alarm["severity"] == "warning"
+    assert "KeepConfiguration=yes" in alarm["remedy"]
     there.clear()
     look()
     assert "port_managed" not in {one["key"] for one in world.a.service.status()["alarms"]}

@@ -133,7 +133,8 @@ def test_answers(server: ControlServer) -> None:
 
 def test_mode_and_owner(server: ControlServer) -> None:
     found = server._path.stat()
-    assert stat.S_IMODE(found.st_mode) == 0o660 and found.st_gid == server._path.parent.stat().st_gid
+    assert stat.S_IMODE(found.st_mode) == 0o660
+    assert found.st_gid == server._path.parent.stat().st_gid
 
 
 def test_strangers_are_refused(server: ControlServer) -> None:
@@ -162,7 +163,8 @@ def test_strangers_are_refused(server: ControlServer) -> None:
 )
 def test_malformed_lines(server: ControlServer, line: bytes) -> None:
     answer = raw(server, line)
-    assert answer["ok"] is False and answer["error"]["code"] == "refused"
+    assert answer["ok"] is False
+    assert answer["error"]["code"] == "refused"
 
 
 @pytest.mark.parametrize(
@@ -191,11 +193,13 @@ def test_malformed_lines(server: ControlServer, line: bytes) -> None:
 )
 def test_arguments_are_checked(server: ControlServer, verb: str, arguments: dict[str, Any]) -> None:
     answer = ask(server, verb, **arguments)
-    assert answer["ok"] is False and answer["error"]["code"] == "refused"
+    assert answer["ok"] is False
+    assert answer["error"]["code"] == "refused"
 
 
 def test_optional_arguments_may_be_null_where_documented(server: ControlServer) -> None:
-    assert ask(server, "preflight", settings=None)["ok"] and ask(server, "events", before=None)["ok"]
+    assert ask(server, "preflight", settings=None)["ok"]
+    assert ask(server, "events", before=None)["ok"]
 
 
 def test_lines_are_bounded(server: ControlServer) -> None:
@@ -277,7 +281,8 @@ def test_more_than_all_places_wait_for_one(server: ControlServer, service: FakeS
     service.gate.set()
     for thread in threads:
         thread.join(10)
-    assert len(answers) == len(threads) and all(answer["ok"] for answer in answers)
+    assert len(answers) == len(threads)
+    assert all(answer["ok"] for answer in answers)
 
 
 def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
@@ -327,7 +332,8 @@ def test_errors_keep_their_type_and_bugs_show_no_traceback(
     service.failure = ZeroDivisionError("secret detail")
     with pytest.raises(RequestRefused) as refused:
         client(server).call("status")
-    assert "secret" not in str(refused.value) and "secret detail" in caplog.text
+    assert "secret" not in str(refused.value)
+    assert "secret detail" in caplog.text
 
 
 def test_an_agent_that_is_being_stopped_is_taken_for_one_that_is_not_there(
@@ -346,9 +352,12 @@ def test_findings_of_any_shape_can_be_shown() -> None:
     odd: dict[str, Any] = {"key": [1], "text": {"a": "x" * 10**4}, "field": 7, "blocking": "no", "more": 1}
     told = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
     error = error_from_dict(told)
-    assert isinstance(error, ChecksFailed) and len(error.message) <= MAX_WORDS
-    assert len(error.findings) == MAX_FINDINGS and error.findings[0].field.split(".") == ["7"]
-    assert len(error.findings[0].text) <= MAX_WORDS and error.findings[0].blocking is True
+    assert isinstance(error, ChecksFailed)
+    assert len(error.message) <= MAX_WORDS
+    assert len(error.findings) == MAX_FINDINGS
+    assert error.findings[0].field.split(".") == ["7"]
+    assert len(error.findings[0].text) <= MAX_WORDS
+    assert error.findings[0].blocking is True
     for junk in (None, 7, "abc", [7], ["abc"], {"a": 1}):
         with pytest.raises((ValueError, ChecksFailed)):
             result_from_dict({"ok": False, "error": {**told, "findings": junk}})
@@ -418,4 +427,6 @@ def test_an_answer_that_no_caller_would_read_to_its_end_is_refused(server: Contr
 @pytest.mark.parametrize("verb", ["quarantine", "sweep"])
 def test_a_batch_is_named_as_postgresql_writes_it(verb):
     batch = VERBS[verb].arguments["batch"]
-    assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e") and batch.fits("0f" * 16) and not batch.fits("0f-")
+    assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e")
+    assert batch.fits("0f" * 16)
+    assert not batch.fits("0f-")

@@ -62,7 +62,8 @@ def test_a_file_is_never_silent() -> None:
 
 def test_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     low, words = health_checks.disk_is_low([str(tmp_path)])
-    assert not low and "MB free" in words
+    assert not low
+    assert "MB free" in words
     monkeypatch.setattr(health_checks, "MIN_DISK_FREE", 1 << 62)
     assert health_checks.disk_is_low([str(tmp_path)])[0]
 

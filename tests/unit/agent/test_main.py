@@ -21,7 +21,7 @@ def start(service):
     service._heartbeat.snapshot()
     raise {error}
 
-process.AgentAPI.start = start
+process.schedule_jobs = start
 process.main()
 """
 

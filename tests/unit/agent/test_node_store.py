@@ -19,18 +19,20 @@ from flask_hsmx_cluster import models
 from flask_hsmx_cluster.agent.store import records
 from flask_hsmx_cluster.agent.store import store as node_store
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
-from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts, machine_id
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerInfo, machine_id
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import revisions
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.gateways import in_memory
 
-A, B = "aa" * 16, "bb" * 16
-KEY, NEXT = Key(1, b"k" * 32), Key(2, b"n" * 32)
+A = "aa" * 16
+B = "bb" * 16
+KEY = Key(1, b"k" * 32)
+NEXT = Key(2, b"n" * 32)
 MACS = {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
 SETTINGS = from_dict(
     {
@@ -65,9 +67,9 @@ def store(path: Path) -> Iterator[NodeStore]:
     store.close()
 
 
-def heads() -> Heads:
+def revision_state() -> RevisionState:
     first = revisions.draft(None, SETTINGS, A, "A", "2026-01-01T00:00:00+00:00", KEY)
-    return Heads(first, ("0" * 64, "1" * 64), peer_digest=first.digest)
+    return RevisionState(first, ("0" * 64, "1" * 64), peer_digest=first.digest)
 
 
 def test_the_file_is_its_owners_only(store: NodeStore, path: Path) -> None:
@@ -84,74 +86,77 @@ def test_a_file_that_others_could_read_is_closed_to_them(path: Path) -> None:
 
 
 def test_every_commit_is_synced(store: NodeStore) -> None:
-    with store._engine.connect() as connection:
+    with store.file._engine.connect() as connection:
         assert connection.exec_driver_sql("PRAGMA synchronous").scalar() == 2
         assert connection.exec_driver_sql("PRAGMA journal_mode").scalar() == "wal"
         assert connection.exec_driver_sql("PRAGMA secure_delete").scalar() == 1
 
 
 def test_settings_survive_a_restart_unchanged(store: NodeStore, path: Path) -> None:
-    before = heads()
+    before = revision_state()
     prepared = revisions.prepare(before, revisions.draft(before, SETTINGS, A, "A", "later", KEY))
-    store.save_heads(prepared, [NEXT, KEY])
+    store.save_revision_state(prepared, [NEXT, KEY])
     store.close()
     again = NodeStore(path)
-    assert again.heads() == prepared
-    assert list(again.heads().applied.settings.links[0].ends) == [B, A]
+    assert again.revision_state() == prepared
+    assert list(again.revision_state().applied.settings.links[0].ends) == [B, A]
     assert again.keys() == (NEXT, KEY)
     again.close()
 
 
 def test_settings_that_would_come_back_as_others_are_refused(store: NodeStore) -> None:
     """Stored all the same, they would count as damage, and keep this gateway out of its cluster."""
-    before = heads()
-    store.save_heads(before, [KEY])
+    before = revision_state()
+    store.save_revision_state(before, [KEY])
     port = {"port": "lan0", "addresses": {A: ["10.0.0.1/24"]}}
     twice = from_dict({**to_dict(SETTINGS), "interfaces": [port, {**port, "addresses": {B: ["10.0.0.2/24"]}}]})
     other = revisions.draft(before, twice, B, "B", "later", KEY)
     with pytest.raises(revisions.RevisionRefused, match="cannot be stored"):
-        store.save_heads(replace(before, conflict=other))
+        store.save_revision_state(replace(before, conflict=other))
     store.check_integrity()
-    assert store.heads() == before
+    assert store.revision_state() == before
 
 
 def test_saving_again_replaces(store: NodeStore) -> None:
-    first = heads()
-    store.save_heads(first, [KEY])
+    first = revision_state()
+    store.save_revision_state(first, [KEY])
     second = revisions.apply(
         revisions.prepare(first, revisions.draft(first, SETTINGS, B, "B", "later", KEY)),
         revisions.draft(first, SETTINGS, B, "B", "later", KEY).digest,
     )
-    store.save_heads(second)
-    assert store.heads() == second and store.keys() == (KEY,)
+    store.save_revision_state(second)
+    assert store.revision_state() == second
+    assert store.keys() == (KEY,)
 
 
 def test_what_the_other_gateway_has_in_force_still_survives_a_restart(store: NodeStore, path: Path) -> None:
-    first = heads()
+    first = revision_state()
     first = revisions.confirmed(first, first.applied.digest)
     revision = revisions.draft(first, SETTINGS, A, "A", "later", KEY)
     second = revisions.apply(revisions.prepare(first, revision), revision.digest)
-    store.save_heads(second, [KEY])
+    store.save_revision_state(second, [KEY])
     store.close()
     again = NodeStore(path)
-    assert again.heads() == second and second.there == first.applied
+    assert again.revision_state() == second
+    assert second.there == first.applied
     done = revisions.confirmed(second, revision.digest)
-    again.save_heads(done)
+    again.save_revision_state(done)
     again.close()
     again = NodeStore(path)
-    assert again.heads() == done and done.there is None
+    assert again.revision_state() == done
+    assert done.there is None
     again.close()
 
 
 def test_old_revisions_are_forgotten(store: NodeStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.agent.store.store.MAX_REVISIONS", 3)
-    present = heads()
-    store.save_heads(present, [KEY])
+    present = revision_state()
+    store.save_revision_state(present, [KEY])
     for number in range(8):
         revision = revisions.draft(present, SETTINGS, A, "A", str(number), KEY)
         present = revisions.apply(revisions.prepare(present, revision), revision.digest)
-        store.save_heads(present)
-    assert store.heads() == present
+        store.save_revision_state(present)
+    assert store.revision_state() == present
     store.close()
     with sqlite3.connect(store.path) as connection:  # three, and what the other gateway has in force
         assert connection.execute("SELECT count(*) FROM settings_revision").fetchone() == (4,)
@@ -160,10 +165,13 @@ def test_old_revisions_are_forgotten(store: NodeStore, monkeypatch: pytest.Monke
 
 
 def test_leaving_forgets_every_secret(store: NodeStore, path: Path) -> None:
-    store.save_heads(heads(), [Key(1, b"FINDME__" * 4)])
+    store.save_revision_state(revision_state(), [Key(1, b"FINDME__" * 4)])
     store.set_pairing(PairingState(b"FINDME2_" * 4, 1e9))
     store.forget_cluster()
-    assert store.heads() is None and store.keys() == () and store.pairing() is None and store.peer() is None
+    assert store.revision_state() is None
+    assert store.keys() == ()
+    assert store.pairing() is None
+    assert store.peer() is None
     store.close()  # checkpoints the log into the file
     assert b"FINDME" not in path.read_bytes()
 
@@ -184,10 +192,11 @@ def test_the_standing_of_the_data_survives_a_restart_and_ends_with_the_cluster(s
 def test_former_keys_are_retired_and_forgotten_with_the_cluster(store: NodeStore, path: Path) -> None:
     keys = [Key(number, bytes([number]) * 32) for number in range(1, 12)]
     for key in keys:
-        store.save_heads(heads(), [key])
+        store.save_revision_state(revision_state(), [key])
     newest = tuple(reversed(keys[:-1]))[: node_store.MAX_RETIRED_KEYS]
-    assert store.keys() == (keys[-1],) and store.retired_keys() == newest
-    store.save_heads(heads())
+    assert store.keys() == (keys[-1],)
+    assert store.retired_keys() == newest
+    store.save_revision_state(revision_state())
     store.close()
     again = NodeStore(path)
     assert again.retired_keys() == newest
@@ -197,24 +206,25 @@ def test_former_keys_are_retired_and_forgotten_with_the_cluster(store: NodeStore
 
 
 def test_a_store_of_the_first_schema_gets_a_place_for_retired_keys(store: NodeStore, path: Path) -> None:
-    store.save_heads(heads(), [KEY])
+    store.save_revision_state(revision_state(), [KEY])
     store.close()
     column = "ALTER TABLE pairing ADD COLUMN attempts_left INTEGER NOT NULL DEFAULT 5"
     changed(path, "DROP TABLE retired_key", column, "PRAGMA user_version = 1")
     again = NodeStore(path)
     again.check_integrity()
-    assert again.keys() == (KEY,) and again.retired_keys() == ()
+    assert again.keys() == (KEY,)
+    assert again.retired_keys() == ()
     again.set_pairing(PairingState(b"c" * 32, 1e9))
     again.close()
 
 
 def test_terms_never_go_back(store: NodeStore, path: Path) -> None:
-    assert store.reserved_term() == 0
-    store.reserve_term(7)
-    store.reserve_term(5)
-    assert store.reserved_term() == 7
+    assert store.terms.highest_reserved() == 0
+    store.terms.reserve(7)
+    store.terms.reserve(5)
+    assert store.terms.highest_reserved() == 7
     store.forget_cluster()
-    assert store.reserved_term() == 7
+    assert store.terms.highest_reserved() == 7
     store.close()
     again = NodeStore(path)
     assert again.reserved_term() == 7
@@ -227,8 +237,10 @@ def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.M
         store.record("kind", "info", f"event {number}", ["because", "x" * 2000])
     found = store.events(limit=100)
     assert [event["text"] for event in found] == [f"event {number}" for number in range(24, 14, -1)]
-    assert found[0]["evidence"][0] == "because" and len(found[0]["evidence"][1]) == 500
-    assert found[0]["node"] == "A" and found[0]["at"].endswith("+00:00")
+    assert found[0]["evidence"][0] == "because"
+    assert len(found[0]["evidence"][1]) == 500
+    assert found[0]["node"] == "A"
+    assert found[0]["at"].endswith("+00:00")
     assert store.events(limit=2, before=found[3]["id"]) == found[4:6]
     assert len(store.events()) == 10
     store.close()
@@ -238,7 +250,7 @@ def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.M
 
 
 def test_small_things_are_kept(store: NodeStore) -> None:
-    peer = PeerFacts(B, "B", "5.3", "0.1", 1, 8080)
+    peer = PeerInfo(B, "B", "5.3", "0.1", 1, 8080)
     store.set_peer(peer)
     assert store.peer() == peer
     store.set_peer(None)
@@ -255,7 +267,7 @@ def test_threads_share_it(store: NodeStore) -> None:
     def work(number: int) -> None:
         try:
             for step in range(10):
-                store.reserve_term(number * 100 + step)
+                store.terms.reserve(number * 100 + step)
                 store.record("x", "info", "x")
                 store.events(5)
         except BaseException as error:
@@ -266,7 +278,9 @@ def test_threads_share_it(store: NodeStore) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    assert not failed and store.reserved_term() == 309 and len(store.events()) == 40
+    assert not failed
+    assert store.terms.highest_reserved() == 309
+    assert len(store.events()) == 40
 
 
 # -- identity (a cloned disk must not be its original) ------------------------------------------------------------
@@ -297,9 +311,11 @@ def test_no_known_network_card_is_a_clone(store: NodeStore) -> None:
 def test_starting_anew_makes_another_gateway(store: NodeStore) -> None:
     store.identify("machine", MACS)
     node_id = store.node_id
-    store.save_heads(heads(), [KEY])
+    store.save_revision_state(revision_state(), [KEY])
     store.reset_identity("another", MACS)
-    assert store.node_id != node_id and store.heads() is None and store.keys() == ()
+    assert store.node_id != node_id
+    assert store.revision_state() is None
+    assert store.keys() == ()
     assert store.identify("another", MACS)
 
 
@@ -315,7 +331,7 @@ def test_machine_id_of_the_state_directory_goes_first(path: Path) -> None:
 
 def refused(path: Path) -> StoreError:
     with pytest.raises(StoreError) as error:
-        NodeStore(path).heads()
+        NodeStore(path).revision_state()
     assert error.value.remedy
     return error.value
 
@@ -327,7 +343,7 @@ def test_not_a_database(path: Path) -> None:
 
 
 def test_damaged_pages(store: NodeStore, path: Path) -> None:
-    store.save_heads(heads(), [KEY])
+    store.save_revision_state(revision_state(), [KEY])
     store.close()
     data = bytearray(path.read_bytes())
     for at in range(4096, len(data), 997):
@@ -337,19 +353,19 @@ def test_damaged_pages(store: NodeStore, path: Path) -> None:
 
 
 def test_altered_settings(store: NodeStore, path: Path) -> None:
-    store.save_heads(heads(), [KEY])
+    store.save_revision_state(revision_state(), [KEY])
     store.close()
     with sqlite3.connect(path) as connection:
         connection.execute("UPDATE revision_virtual_ip SET address = '10.0.0.66/24' WHERE position = 0")
     connection.close()
     with pytest.raises(StoreError, match="does not match its digest"):
-        _heads_of(path)
+        _revision_state_of(path)
 
 
-def _heads_of(path: Path) -> None:
+def _revision_state_of(path: Path) -> None:
     store = NodeStore(path)
     try:
-        store.heads()
+        store.revision_state()
     finally:
         store.close()
 
@@ -393,7 +409,7 @@ store = NodeStore(Path(sys.argv[1]))
 print(store.identify("machine", {"lan0": "02:00:00:00:00:01", "usb0": "02:00:00:00:00:09"}), store.node_id)
 store.record("x", "info", "an event stops nothing that is being done")
 try:
-    store.reserve_term(99)
+    store.terms.reserve(99)
 except StoreError as error:
     print(error.remedy)
 """
@@ -410,7 +426,8 @@ def test_a_full_disk_keeps_no_gateway_from_starting(store: NodeStore, path: Path
             Path(f"{copied}{end}").write_bytes(source.read_bytes())
     done = subprocess.run([sys.executable, "-c", NO_ROOM, str(copied)], capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stderr[-500:]
-    assert f"True {NodeStore(copied).node_id}" in done.stdout and "disk is full" in done.stdout
+    assert f"True {NodeStore(copied).node_id}" in done.stdout
+    assert "disk is full" in done.stdout
 
 
 def test_later_schema(path: Path) -> None:
@@ -433,7 +450,8 @@ def test_a_store_of_an_earlier_schema_is_upgraded_as_a_whole_or_not_at_all(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The present schema plays the next one: a column and a table of it are new."""
-    earlier, now = models.SCHEMA_VERSION, models.SCHEMA_VERSION + 1
+    earlier = models.SCHEMA_VERSION
+    now = models.SCHEMA_VERSION + 1
     upgrade = ("ALTER TABLE event ADD COLUMN node VARCHAR(128) NOT NULL DEFAULT 'A'",)
     store = NodeStore(path)
     store.record("created", "info", "A text")
@@ -465,7 +483,8 @@ def test_something_else_instead_of_a_file(path: Path, what: str) -> None:
     else:
         path.mkdir()
     error = refused(path)
-    assert "cannot be opened" in error.message and "Move it away" in error.remedy
+    assert "cannot be opened" in error.message
+    assert "Move it away" in error.remedy
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write anywhere")

@@ -13,6 +13,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.heartbeat.proofs import no_peer
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.readiness import Proof
+from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
 
@@ -26,7 +27,7 @@ class Part(Manager):
 
     def __init__(self, gateway):
         self.given = []
-        gateway.service._managers.append(self)
+        gateway.agent.managers.append(self)
 
     def proofs(self):
         return self.given
@@ -46,7 +47,7 @@ def hear(heartbeat):
 
 
 def run_job(gateway, name):
-    return gateway.service.periodic_jobs()[name][1]()
+    return gateway.jobs()[name][1]()
 
 
 def states(gateway):
@@ -108,7 +109,7 @@ DECLARED = {
 
 
 def declare(gateway, **config):
-    cluster = gateway.service._cluster
+    cluster = gateway.agent.cluster
     cluster.config = replace(cluster.config, **config)
 
 
@@ -175,7 +176,9 @@ def test_a_failover_waits_for_a_proof_that_is_on_its_way(world, monkeypatch):
 @pytest.mark.parametrize("force", [False, True])
 def test_a_refusal_names_a_dead_peer_and_nothing_that_follows_from_it(world, monkeypatch, force):
     Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
-    monkeypatch.setattr(world.a.service._renewal, "demand_safe", lambda: pytest.fail("it would blame the renewal"))
+    monkeypatch.setattr(
+        world.a.agent.get(RenewalManager), "demand_safe", lambda: pytest.fail("it would blame the renewal")
+    )
     snapshot = world.a.heartbeat.snapshot
     world.a.heartbeat.snapshot = lambda: snapshot() | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
     with pytest.raises(RequestRefused, match=r"^A failover would not work now\. B is unreachable\.( Nothing|$)"):
@@ -201,7 +204,7 @@ def test_a_failed_proof_blocks_the_failback(world):
 
 
 def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
-    del failing.b.service._rpc._handlers["proofs"]
+    del failing.b.agent.rpc._handlers["proofs"]
     run_job(failing.a, readiness.JOB)
     (line,) = failing.a.service.status()["readiness"]["proofs"]
     assert "reports no proofs" in line["text"]
@@ -210,7 +213,7 @@ def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
 
 @pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
 def test_an_unreadable_report_is_not_green(world, answer):
-    world.b.service._rpc.handle("proofs", lambda _sender, _arguments: answer)
+    world.b.agent.rpc.handle("proofs", lambda _sender, _arguments: answer)
     with pytest.raises(RequestRefused, match="cannot be read"):
         world.a.service.failover()
 

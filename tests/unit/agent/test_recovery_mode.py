@@ -12,15 +12,15 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster import models as m
-from flask_hsmx_cluster.agent.recovery_mode import RecoveryAPI, put_aside
+from flask_hsmx_cluster.agent.recovery_mode import RecoveryDispatcher, put_aside
 from flask_hsmx_cluster.agent.store.sqlite import StoreDamaged, StoreError, damaged
-from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts
+from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerInfo
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.decision.model import MAX_TERM, Heartbeat, MessageType, Role, Term
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, DropReason
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.settings import revisions
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.networks.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
@@ -33,9 +33,9 @@ def path(tmp_path: Path) -> Path:
     path = tmp_path / "node.sqlite"
     store = NodeStore(path)
     store.identify("machine", {"lan0": "02:00:00:00:00:01"})
-    store.save_heads(Heads(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
-    store.reserve_term(20)
-    store.set_peer(PeerFacts("b" * 32, "B", "5.2", "1.0", 1, 80))
+    store.save_revision_state(RevisionState(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
+    store.terms.reserve(20)
+    store.set_peer(PeerInfo("b" * 32, "B", "5.2", "1.0", 1, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"x" * 32, 1e6))
     store.remember_standing(DataFreshness(True, True, "2026-01-01T00:00:00+00:00", ""))
@@ -83,12 +83,14 @@ def test_whatever_is_wrong_with_it_this_gateway_is_no_member(path: Path, harm: C
     harm(path)
     with pytest.raises(StoreDamaged) as found:
         NodeStore(path).check_integrity()
-    assert "flask cluster agent repair" in found.value.remedy and "stays out" in found.value.message
+    assert "flask cluster agent repair" in found.value.remedy
+    assert "stays out" in found.value.message
 
 
 def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
     """SQLite keeps what it is given, whatever the column is of."""
-    whole, tried = path.read_bytes(), 0
+    whole = path.read_bytes()
+    tried = 0
     for table in m.Base.metadata.tables.values():
         for column in table.columns:
             value = "'abc'" if column.type.python_type is bytes else "x'ff00fe'"
@@ -111,7 +113,8 @@ def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
 def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
     """No flip goes unnoticed that changes who this gateway is, what it shares, or its key."""
     store = NodeStore(path)
-    before, whole = (store.node_id, store.heads(), store.keys()), path.read_bytes()
+    before = (store.node_id, store.revision_state(), store.keys())
+    whole = path.read_bytes()
     store.close()
     places = [at for at, byte in enumerate(whole) if byte]  # where there is nothing, nothing can be lost
     noticed = 0
@@ -121,7 +124,7 @@ def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
             store = NodeStore(path)
             try:
                 store.check_integrity()
-                assert (store.node_id, store.heads(), store.keys()) == before, at
+                assert (store.node_id, store.revision_state(), store.keys()) == before, at
             finally:
                 store.close()
         except StoreError:
@@ -133,17 +136,20 @@ def test_it_answers_everybody_and_is_reset_on_request(path: Path) -> None:
     truncated(0.5)(path)
     path.with_name("node.sqlite-wal").write_bytes(b"rest")
     left = threading.Event()
-    service = RecoveryAPI(str(path.parent), damaged(path, "a test"), left.set)
+    service = RecoveryDispatcher(str(path.parent), damaged(path, "a test"), left.set)
     for verb in ("status", "failover", "take_over"):
         with pytest.raises(StoreDamaged, match="is damaged"):
             getattr(service, verb)()
     assert not left.is_set()
     kept = Path(service.repair()["kept"])
-    assert left.is_set() and kept.name == "node.sqlite.damaged-1" and kept.exists() and not path.exists()
+    assert left.is_set()
+    assert kept.name == "node.sqlite.damaged-1"
+    assert kept.exists()
+    assert not path.exists()
     assert Path(f"{kept}-wal").exists()
     store = NodeStore(path)
     store.check_integrity()
-    assert store.heads() is None, "in no cluster"
+    assert store.revision_state() is None, "in no cluster"
     store.close()
     assert put_aside(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
 
@@ -152,13 +158,14 @@ def test_a_store_of_a_later_version_says_what_to_do_and_is_put_aside_on_request(
     altered(f"PRAGMA user_version = {m.SCHEMA_VERSION + 1}")(path)
     with pytest.raises(StoreDamaged, match="later version") as refused:
         NodeStore(path)
-    assert "Install that version again" in refused.value.remedy and "agent repair" in refused.value.remedy
-    assert Path(RecoveryAPI(str(path.parent), refused.value, lambda: None).repair()["kept"]).exists()
+    assert "Install that version again" in refused.value.remedy
+    assert "agent repair" in refused.value.remedy
+    assert Path(RecoveryDispatcher(str(path.parent), refused.value, lambda: None).repair_store()["kept"]).exists()
     NodeStore(path).close()
 
 
 def test_what_beginning_anew_does_not_mend_is_not_put_aside(path: Path) -> None:
-    service = RecoveryAPI(str(path.parent), StoreError("The disk is full.", "Free some space."), pytest.fail)
+    service = RecoveryDispatcher(str(path.parent), StoreError("The disk is full.", "Free some space."), pytest.fail)
     with pytest.raises(StoreError, match="disk is full"):
         service.repair()
     assert path.exists()
@@ -168,7 +175,8 @@ def test_a_term_that_nobody_can_have_is_no_heartbeat() -> None:
     def codec(node: bytes, peer: bytes) -> Codec:
         return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], Challenges())
 
-    here, there = codec(b"a" * 16, b"b" * 16), codec(b"b" * 16, b"a" * 16)
+    here = codec(b"a" * 16, b"b" * 16)
+    there = codec(b"b" * 16, b"a" * 16)
     beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(MAX_TERM, "62" * 16))
     assert here.decode(there.encode(beat, 1, 0.0), 1, 0.0) is DropReason.UNPROVEN, "the highest one is understood"
     for counter in (MAX_TERM + 1, 2**64 - 1):
@@ -179,9 +187,9 @@ def test_a_term_that_nobody_can_have_is_no_heartbeat() -> None:
 def test_counters_that_are_nearly_used_up_begin_anew_with_the_next_cluster(path: Path) -> None:
     store = NodeStore(path)
     store.forget_cluster()
-    assert store.reserved_term() == 20, "others only grow: the next cluster may be the same one"
-    store.reserve_term(MAX_TERM + 5)
-    assert store.reserved_term() == MAX_TERM, "never beyond"
+    assert store.terms.highest_reserved() == 20, "others only grow: the next cluster may be the same one"
+    store.terms.reserve(MAX_TERM + 5)
+    assert store.terms.highest_reserved() == MAX_TERM, "never beyond"
     store.forget_cluster()
-    assert store.reserved_term() == 0
+    assert store.terms.highest_reserved() == 0
     store.close()

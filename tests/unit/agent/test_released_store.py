@@ -20,7 +20,8 @@ RELEASED = sorted((Path(__file__).parents[2] / "upgrade").glob("node-store-*.sql
 def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
         connection.executescript(release.read_text())
-    released, present = NodeStore(tmp_path / "released.sqlite"), NodeStore(tmp_path / "new.sqlite", "gateway-a")
+    released = NodeStore(tmp_path / "released.sqlite")
+    present = NodeStore(tmp_path / "new.sqlite", "gateway-a")
     with BOOT:
         fill(present)
         released.check_integrity()

@@ -25,7 +25,9 @@ def jobs() -> Iterator[Jobs]:
 
 def test_a_job_apart_runs_while_all_others_wait_for_a_database_that_stands_still() -> None:
     """Health was not looked at any more: nobody learned that the database was the one that stood still."""
-    jobs, answered, looked = Jobs(), threading.Event(), threading.Event()
+    jobs = Jobs()
+    answered = threading.Event()
+    looked = threading.Event()
     waiting = threading.Barrier(THREADS + 1)
 
     def wait() -> str:
@@ -38,7 +40,8 @@ def test_a_job_apart_runs_while_all_others_wait_for_a_database_that_stands_still
             jobs.every(f"data {number}", 3600, wait)
         waiting.wait(30)
         jobs.every("health", 3600, lambda: looked.set() or "looked", apart=True)
-        assert looked.wait(30) and not answered.is_set()
+        assert looked.wait(30)
+        assert not answered.is_set()
     finally:
         answered.set()
         jobs.stop()
@@ -66,7 +69,9 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
     jobs: Jobs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The scheduler dropped that run, and nobody armed the job any more."""
-    run, counted, count = Runs(lambda: jobs.soon("x")), threading.Event(), ThreadPoolExecutor._run_job_success
+    run = Runs(lambda: jobs.soon("x"))
+    counted = threading.Event()
+    count = ThreadPoolExecutor._run_job_success
 
     def count_late(*arguments: Any) -> None:
         counted.wait(30)
@@ -75,7 +80,8 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
     monkeypatch.setattr(ThreadPoolExecutor, "_run_job_success", count_late)
     jobs.every("x", 3600, run)
     try:
-        assert run.next() and run.next()
+        assert run.next()
+        assert run.next()
     finally:
         counted.set()
 
@@ -83,7 +89,8 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
 def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
     run = Runs()
     jobs.every("x", lambda: jobs.soon("x") or 3600.0, run)
-    assert run.next() and run.next()
+    assert run.next()
+    assert run.next()
 
 
 def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,11 +102,13 @@ def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: p
 
     run = Runs()
     jobs.every("x", period_s, run)
-    assert run.next() and run.next()
+    assert run.next()
+    assert run.next()
 
 
 def test_a_job_that_the_agents_end_makes_fail_is_not_in_the_log(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
-    begun, ended = threading.Event(), threading.Event()
+    begun = threading.Event()
+    ended = threading.Event()
 
     def work() -> str:
         begun.set()
@@ -110,7 +119,8 @@ def test_a_job_that_the_agents_end_makes_fail_is_not_in_the_log(jobs: Jobs, capl
     assert begun.wait(30)
     jobs.let_end()
     ended.set()
-    assert within(30, lambda: jobs.as_dicts()[0]["took_ms"] is not None) and caplog.records == []
+    assert within(30, lambda: jobs.as_dicts()[0]["took_ms"] is not None)
+    assert caplog.records == []
 
 
 def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
@@ -123,7 +133,8 @@ def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
 
     run = Runs(second_thread)
     jobs.every("x", 3600, run)
-    assert run.next() and ran == [False]
+    assert run.next()
+    assert ran == [False]
 
 
 def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
@@ -137,4 +148,5 @@ def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
     jobs.every("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
     monkeypatch.undo()
     jobs.rearm()
-    assert run.next() and threading.current_thread() not in asked
+    assert run.next()
+    assert threading.current_thread() not in asked

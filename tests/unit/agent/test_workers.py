@@ -78,7 +78,8 @@ def test_a_socket_that_is_of_no_use_any_more_has_the_replicator_started_again(li
     thread.start()
     with pytest.raises(ReplicatorDown):
         linked.link.ask("look")
-    assert linked.link._patient is None and not linked.link.alive()
+    assert linked.link._patient is None
+    assert not linked.link.alive()
     thread.join(5)
 
 

@@ -21,6 +21,7 @@ from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import (
@@ -35,7 +36,6 @@ from flask_hsmx_cluster.decision.model import (
     Timing,
 )
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.etcd import Authority
@@ -59,7 +59,8 @@ class Server:
     """
 
     def __init__(self, authority: Authority, answer: Answer, address: str = "127.0.0.1", step_s: float = 0.0) -> None:
-        self.answer, self.step_s = answer, step_s
+        self.answer = answer
+        self.step_s = step_s
         self.asked: list[str] = []
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(*authority.certify("server", address))
@@ -160,7 +161,8 @@ class Model:
         if "request_txn" in what:
             return {**found, "responses": [{"response_txn": self._txn(what["request_txn"])}]}
         if "request_put" in what:
-            self.owner, self.lease = what["request_put"]["value"], what["request_put"]["lease"]
+            self.owner = what["request_put"]["value"]
+            self.lease = what["request_put"]["lease"]
             return {**found, "responses": [{"response_put": HEADER}]}
         kvs = [{"value": self.owner, "lease": self.lease}] if self.owner is not None else []
         return {**found, "responses": [{"response_range": {"kvs": kvs}}]}
@@ -238,7 +240,8 @@ def test_a_lease_that_is_shorter_than_the_settings_want_now_is_replaced(authorit
     with client(stated(authority, serve(model).port)) as one, client(stated(authority, serve(model).port)) as other:
         assert one.hold("/k", "a", 6)
         assert one.hold("/k", "a", 17)
-        assert model.ttl == "17" and model.lease == "7001"
+        assert model.ttl == "17"
+        assert model.lease == "7001"
         assert one.hold("/k", "a", 17) and model.lease == "7001", "and is kept then"
         assert not other.hold("/k", "b", 17)
 
@@ -477,7 +480,8 @@ def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
     (second,) = hear(arbiter)
     assert (second.turn, second.word) == (2, ArbiterReply.DENIED)
     assert first.at < second.at
-    model.owner, model.lease = "YQ==", "7000"
+    model.owner = "YQ=="
+    model.lease = "7000"
     arbiter.leave()
     assert within(20, lambda: model.owner is None)
 
@@ -498,7 +502,8 @@ def test_it_is_seen_whether_it_answers(hand: Any) -> None:
     assert list(side.alarm_status()) == []  # not at once
     arbiter.since -= AWAY_ALARM_S
     (alarm,) = side.alarm_status()
-    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical") and alarm["since_s"] >= AWAY_ALARM_S
+    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
+    assert alarm["since_s"] >= AWAY_ALARM_S
 
 
 def test_to_leave_says_nothing_of_whether_it_answers(authority: Authority) -> None:
@@ -566,7 +571,9 @@ def test_nonsense_from_its_process_is_its_end_and_not_the_agents(said: dict[str,
         assert hand.receive() == [events.ArbiterAnswered(1, ArbiterReply.GRANTED, 1.0)]
         theirs.sendall(json.dumps(said).encode() + b"\n")
         assert hand.receive() is None
-        assert not link.alive() and link.fileno() is None and hand.answers is not True
+        assert not link.alive()
+        assert link.fileno() is None
+        assert hand.answers is not True
 
 
 def test_without_an_arbiter_nothing_is_asked() -> None:
@@ -583,7 +590,8 @@ def test_without_an_arbiter_nothing_is_asked() -> None:
 def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
     plan = Plan("a" * 32, "b" * 32, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), arbiter=use)
     core = Core(plan, Start(hold_s=3), NOW)
-    core.peer, core.peer_at = Heartbeat(MessageType.BEAT, Role.ACTIVE, arbiter=theirs), NOW
+    core.peer = Heartbeat(MessageType.BEAT, Role.ACTIVE, arbiter=theirs)
+    core.peer_at = NOW
     return core
 
 
@@ -604,7 +612,8 @@ def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterU
 )
 def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
-    core.phase, core.arbiter.word = Phase.WAITING, word
+    core.phase = Phase.WAITING
+    core.arbiter.word = word
     shown = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
     assert said in shown["node"]["phase_text"]
     assert shown["arbiter"] == (word.name.lower() if word else None)

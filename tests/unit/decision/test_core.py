@@ -48,7 +48,8 @@ def kinds(effects: list[events.Effect]) -> list[type]:
 def test_a_renewal_that_resurrected_a_lapsed_address_is_taken_back() -> None:
     core = active_core()
     effects = core.handle(events.Renewed(NOW + 2.1), NOW + 2.1)
-    assert events.Release in kinds(effects) and core.role is Role.PASSIVE
+    assert events.Release in kinds(effects)
+    assert core.role is Role.PASSIVE
 
 
 def test_a_late_loop_whose_lease_lapsed_releases_before_anything_else() -> None:
@@ -62,13 +63,15 @@ def test_a_late_loop_whose_lease_is_valid_keeps_it_and_does_not_renew_blindly() 
     core = active_core()
     effects = core.ran_late(1.5, NOW + 1.6)
     assert core.role is Role.ACTIVE
-    assert events.Release not in kinds(effects) and events.Renew not in kinds(effects)
+    assert events.Release not in kinds(effects)
+    assert events.Renew not in kinds(effects)
 
 
 def test_a_lapsed_lease_is_never_renewed() -> None:
     core = active_core()
     effects = core.wake(NOW + 2.2)
-    assert events.Renew not in kinds(effects) and events.Release in kinds(effects)
+    assert events.Renew not in kinds(effects)
+    assert events.Release in kinds(effects)
 
 
 def released(effects: list[events.Effect]) -> bool:
@@ -94,7 +97,8 @@ def test_no_lease_of_the_other_gateway_is_waited_for_longer_than_one_can_be() ->
         core = Core(PLAN, Start(hold_s=3), NOW)
         beat = Heartbeat(kind, Role.ACTIVE, Term(1, "b" * 32), motive, lease_left_ms=2**32 - 1)
         core.handle(events.Heard("sync", beat), NOW)
-        assert core.passive.peer_lease_until <= NOW + 62 and core.restart.peer_until <= NOW + 62
+        assert core.passive.peer_lease_until <= NOW + 62
+        assert core.restart.peer_until <= NOW + 62
 
 
 @pytest.mark.parametrize(("carrier", "role"), [(True, Role.ACTIVE), (False, Role.PASSIVE)])
@@ -139,7 +143,8 @@ def test_two_gateways_always_agree_who_stays(winner: object) -> None:
     ]
     for one, other in itertools.product(each, repeat=2):
         if one[4] != other[4]:
-            mine, theirs = Standing(*one), Standing(*other)
+            mine = Standing(*one)
+            theirs = Standing(*other)
             assert winner(mine, theirs) == winner(theirs, mine)  # type: ignore[operator]
 
 
@@ -179,7 +184,8 @@ def test_a_stopping_gateway_hands_over_to_any_that_can_hold_the_address() -> Non
 
 
 def test_health_gets_worse_at_once_and_better_after_a_while() -> None:
-    health, cause = Health(), Cause(CauseKind.DISK)
+    health = Health()
+    cause = Cause(CauseKind.DISK)
     health.report(cause, True, NOW)
     assert cause in health.causes
     health.report(cause, False, NOW + 1)
@@ -195,23 +201,29 @@ def test_the_damping_doubles_and_an_operator_releases_it() -> None:
     damping = FailoverDamping()
     assert damping.allows(NOW)
     damping.moved(NOW, frozenset())
-    assert not damping.allows(NOW + MOVE_WAIT_S - 1) and damping.allows(NOW + MOVE_WAIT_S)
+    assert not damping.allows(NOW + MOVE_WAIT_S - 1)
+    assert damping.allows(NOW + MOVE_WAIT_S)
     damping.moved(NOW + MOVE_WAIT_S, frozenset())
-    assert not damping.allows(NOW + 3 * MOVE_WAIT_S - 1) and damping.allows(NOW + 3 * MOVE_WAIT_S)
+    assert not damping.allows(NOW + 3 * MOVE_WAIT_S - 1)
+    assert damping.allows(NOW + 3 * MOVE_WAIT_S)
     damping.release(frozenset())
     assert damping.allows(NOW + MOVE_WAIT_S)
 
 
 def test_after_a_move_for_a_database_a_dead_cable_does_not_wait() -> None:
-    damping, database, cable = FailoverDamping(), Cause(CauseKind.DATABASE), Cause(CauseKind.NO_CARRIER)
+    damping = FailoverDamping()
+    database = Cause(CauseKind.DATABASE)
+    cable = Cause(CauseKind.NO_CARRIER)
     damping.moved(NOW, frozenset({database}))
-    assert not damping.allows(NOW, {database}) and damping.allows(NOW, {database, cable})
+    assert not damping.allows(NOW, {database})
+    assert damping.allows(NOW, {database, cable})
     damping.moved(NOW, frozenset({cable}))
     assert not damping.allows(NOW, {cable, Cause(CauseKind.UNSEEN)})
 
 
 def test_a_database_moves_the_role_only_if_it_is_away_for_longer_than_a_restart() -> None:
-    health, database = Health(), Cause(CauseKind.DATABASE)
+    health = Health()
+    database = Cause(CauseKind.DATABASE)
     health.report(database, True, NOW)
     assert health.restarting(NOW + DATABASE_AWAY_S - 1) == {database}
     assert not health.restarting(NOW + DATABASE_AWAY_S)
@@ -221,9 +233,12 @@ def test_a_database_moves_the_role_only_if_it_is_away_for_longer_than_a_restart(
 
 @pytest.mark.parametrize(("up_s", "down_s"), [(1, 9), (2, 8), (4, 9)])
 def test_a_database_that_crashes_again_and_again_moves_the_role(up_s: int, down_s: int) -> None:
-    health, database, moves = Health(), Cause(CauseKind.DATABASE), []
+    health = Health()
+    database = Cause(CauseKind.DATABASE)
+    moves = []
     for second in range(60):
         health.report(database, second % (down_s + up_s) < down_s, NOW + second)
         if not health.restarting(NOW + second):
             moves.append(second)
-    assert moves and DATABASE_AWAY_S <= moves[0] < DATABASE_AWAY_S + BETTER_AFTER_S
+    assert moves
+    assert DATABASE_AWAY_S <= moves[0] < DATABASE_AWAY_S + BETTER_AFTER_S

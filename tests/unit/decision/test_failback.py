@@ -13,7 +13,7 @@ from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.peer.invitation import without
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.model import Advanced, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from flask_hsmx_cluster.settings.sync import filled
 from flask_hsmx_cluster.text import status as words
 from tests.unit.gateways import World
@@ -29,7 +29,8 @@ def fields(advanced: Advanced) -> list[str]:
 
 def test_it_survives_its_dict_form_and_needs_a_version_that_knows_it() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(PREFERRING)))) == PREFERRING
-    assert PREFERRING.protocol == 5 and GOOD.protocol < 5
+    assert PREFERRING.protocol == 5
+    assert GOOD.protocol < 5
     plain = to_dict(GOOD)
     plain["advanced"] |= {"preferred": "", "preferred_delay_min": 30}
     assert to_dict(from_dict(plain)) == to_dict(GOOD), "without one a delay says nothing"
@@ -50,16 +51,17 @@ def test_self_means_this_gateway() -> None:
 
 def test_a_gateway_that_leaves_takes_the_preference_along() -> None:
     left = without(PREFERRING, B)
-    assert left.advanced == GOOD.advanced and left.protocol < 5
+    assert left.advanced == GOOD.advanced
+    assert left.protocol < 5
 
 
 def test_it_is_stored(tmp_path: Path) -> None:
-    heads = Heads(revisions.draft(None, PREFERRING, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft(None, PREFERRING, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.sqlite")
-    store.save_heads(heads, [KEY])
+    store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(tmp_path / "node.sqlite")
-    assert store.heads() == heads
+    assert store.revision_state() == revision_state
     store.close()
 
 
@@ -79,7 +81,8 @@ def test_it_is_stored(tmp_path: Path) -> None:
 )
 def test_what_is_said(found: dict[str, object] | None, role: str, said: str) -> None:
     text = words.preference_status({"preference": found, "node": {"role": role}})
-    assert said in text and bool(text) == bool(said)
+    assert said in text
+    assert bool(text) == bool(said)
 
 
 def test_a_gateway_of_a_former_version_is_to_be_updated_first(world: World) -> None:

@@ -34,7 +34,9 @@ def kinds() -> set[str]:
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
 def test_each_scenario_exists(case: HardCase) -> None:
-    assert case.scenarios and case.title and case.rule
+    assert case.scenarios
+    assert case.title
+    assert case.rule
     for scenario in case.scenarios:
         module, _, name = scenario.partition("::")
         assert name.startswith("test_") and name in functions(TESTS / module), scenario

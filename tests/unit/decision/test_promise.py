@@ -98,10 +98,13 @@ def test_each_fault_has_a_bound_and_words() -> None:
 
 def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
     for fault in Fault:
-        quick, slow = bound(fault, Site(Timing())), bound(fault, Site(Timing(interval_s=1.0, lease_s=4.0)))
+        quick = bound(fault, Site(Timing()))
+        slow = bound(fault, Site(Timing(interval_s=1.0, lease_s=4.0)))
         shared = bound(fault, Site(Timing(), data=True, services=True))
-        assert quick.none_s <= slow.none_s and quick.two_s <= slow.two_s
-        assert quick.none_s <= shared.none_s and quick.two_s <= shared.two_s
+        assert quick.none_s <= slow.none_s
+        assert quick.two_s <= slow.two_s
+        assert quick.none_s <= shared.none_s
+        assert quick.two_s <= shared.two_s
 
 
 def test_times_in_words_are_never_too_short() -> None:

@@ -136,7 +136,8 @@ def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> No
 
 @pytest.mark.parametrize("kind", ["link", "file"])
 def test_an_archived_entry_is_no_parent_of_later_ones(gateway: Gateway, tmp_path: Path, kind: str) -> None:
-    elsewhere, uploads = tmp_path / "elsewhere", gateway.here / "uploads"
+    elsewhere = tmp_path / "elsewhere"
+    uploads = gateway.here / "uploads"
     elsewhere.mkdir()
     if kind == "link":
         uploads.symlink_to(elsewhere)

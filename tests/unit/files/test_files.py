@@ -73,7 +73,8 @@ def test_no_link_leads_into_the_state_directory(tmp_path: Path) -> None:
 
 def test_what_is_declared_reaches_the_agent_as_it_is() -> None:
     files = configured({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
-    assert Files.from_json(files.to_json()) == files and files.trees[0].exclude == ("*.tmp",)
+    assert Files.from_json(files.to_json()) == files
+    assert files.trees[0].exclude == ("*.tmp",)
     with pytest.raises(ConfigError):
         Files.from_json(json.dumps({"trees": [{"name": "x", "path": "/etc"}]}))
 
@@ -111,18 +112,18 @@ def test_rsync_leaves_out_what_our_own_reading_does(tmp_path: Path) -> None:
 def test_a_path_that_is_believed_stays_in_its_tree(path: str) -> None:
     if is_inside(path):
         joined = os.path.normpath(f"/tree/{path}")
-        assert joined == f"/tree/{path}" and "\0" not in path
+        assert joined == f"/tree/{path}"
+        assert "\0" not in path
 
 
 def test_hostile_paths() -> None:
     for path in ("", "/etc/passwd", "..", "a/../../b", "a//b", "./a", "a/", "a\0b", "x" * 2000, "\udc80", None, 7):
         assert not is_inside(path), path
-    assert is_inside("a name\nin two lines") and is_inside("..a/b..")
-    assert (
-        reportable_paths({b"a", b"\xff"}) is None
-        and reportable_paths(None) is None
-        and reportable_paths({b"b", b"a"}) == ["a", "b"]
-    )
+    assert is_inside("a name\nin two lines")
+    assert is_inside("..a/b..")
+    assert reportable_paths({b"a", b"\xff"}) is None
+    assert reportable_paths(None) is None
+    assert reportable_paths({b"b", b"a"}) == ["a", "b"]
     assert reportable_paths({b"%d" % number for number in range(201)}) is None
 
 
@@ -155,12 +156,16 @@ def test_who_may_log_in_and_what_for() -> None:
     command = ssh.serve_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
     line = ssh.authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
     assert line.startswith('restrict,from="192.0.2.1,192.0.2.2",command="/usr/bin/rsync --server --daemon ')
-    assert line.endswith(f'" {KEY} hsmx-cluster\n') and '\\"b\\"' in line and line.count("\n") == 1
+    assert line.endswith(f'" {KEY} hsmx-cluster\n')
+    assert '\\"b\\"' in line
+    assert line.count("\n") == 1
     assert ssh.authorized_keys("", ["192.0.2.1"], command) == "" == ssh.authorized_keys(KEY, [], command)
     assert ssh.known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
     assert ssh.known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
     shell = ssh.remote_shell("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
-    assert "-b 192.0.2.2" in shell and "'StrictHostKeyChecking=yes'" in shell and "ControlPersist" in shell
+    assert "-b 192.0.2.2" in shell
+    assert "'StrictHostKeyChecking=yes'" in shell
+    assert "ControlPersist" in shell
     assert "ControlPersist" not in ssh.remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), "the socket's path is too long"
 
 
@@ -179,21 +184,27 @@ def test_what_the_daemon_gives_and_to_whom() -> None:
     refused = next(line for line in text.splitlines() if line.startswith("refuse options"))
     assert {"copy-links", "copy-unsafe-links", "copy-dirlinks"} <= set(refused.split())
     nobody = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
-    assert "hosts allow = none.invalid" in nobody and "secrets" not in nobody
+    assert "hosts allow = none.invalid" in nobody
+    assert "secrets" not in nobody
 
 
 def test_a_pull_asks_for_nothing_dangerous() -> None:
     source = rsync.Source("2001:db8::1", shell="ssh -T")
     argv = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", delete_most=5, backup_dir="/x/aside")
-    assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"] and "--fsync" in argv and "--delay-updates" in argv
+    assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"]
+    assert "--fsync" in argv
+    assert "--delay-updates" in argv
     assert {"--no-links", "--no-devices", "--no-specials", "--no-perms", "--max-delete=5", "--backup"} <= set(argv)
     dry = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", dry=True, backup_dir="/x/aside")
-    assert "--dry-run" in dry and "--backup" not in dry and "--delete-delay" not in dry
+    assert "--dry-run" in dry
+    assert "--backup" not in dry
+    assert "--delete-delay" not in dry
     daemon = rsync.Source("192.0.2.1", password_file="/x/p")
     password = rsync.pull("rsync", daemon, Tree("a", "/srv/a"), "/x/rules", "/x/own")
     assert "--contimeout=3" in password
     assert not [one for one in argv if "contimeout" in one], "rsync refuses it where it does not connect itself"
-    assert "--password-file=/x/p" in password and password[-2] == "hsmx-cluster@192.0.2.1::a/"
+    assert "--password-file=/x/p" in password
+    assert password[-2] == "hsmx-cluster@192.0.2.1::a/"
 
 
 @pytest.mark.parametrize(
@@ -214,18 +225,22 @@ def test_a_mixed_pair_uses_what_both_understand(here: str, there: str, expected:
 
 
 def test_when_a_person_is_asked_before_files_are_deleted() -> None:
-    assert not dry_run.needs_approval(1, 1) and not dry_run.needs_approval(20, 100)
+    assert not dry_run.needs_approval(1, 1)
+    assert not dry_run.needs_approval(20, 100)
     assert not dry_run.needs_approval(1000, 10_000)
-    assert dry_run.needs_approval(2, 2) and dry_run.needs_approval(21, 100) and dry_run.needs_approval(1001, 1_000_000)
-    assert not dry_run.needs_approval(21, 100, allowed=21) and dry_run.needs_approval(22, 100, allowed=21)
-    assert dry_run.needs_approval(11, 90, lately=10) and not dry_run.needs_approval(10, 90, lately=10)
-    assert (
-        dry_run.needs_approval(1, 9, lately=10)
-        and not dry_run.needs_approval(1, 9, lately=9)
-        and dry_run.needs_approval(2, 8, lately=1)
-    )
+    assert dry_run.needs_approval(2, 2)
+    assert dry_run.needs_approval(21, 100)
+    assert dry_run.needs_approval(1001, 1_000_000)
+    assert not dry_run.needs_approval(21, 100, allowed=21)
+    assert dry_run.needs_approval(22, 100, allowed=21)
+    assert dry_run.needs_approval(11, 90, lately=10)
+    assert not dry_run.needs_approval(10, 90, lately=10)
+    assert dry_run.needs_approval(1, 9, lately=10)
+    assert not dry_run.needs_approval(1, 9, lately=9)
+    assert dry_run.needs_approval(2, 8, lately=1)
     assert not dry_run.needs_approval(0, 7, lately=3, asked=True)
-    assert dry_run.needs_approval(2, 1000, asked=True) and not dry_run.needs_approval(1, 1000, asked=True)
+    assert dry_run.needs_approval(2, 1000, asked=True)
+    assert not dry_run.needs_approval(1, 1000, asked=True)
 
 
 def test_a_dry_run_and_progress_are_read() -> None:
@@ -245,11 +260,13 @@ def test_a_dry_run_and_progress_are_read() -> None:
     assert dry_run.planned(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
     assert dry_run.progress("        1001 100%  977.54kB/s    0:00:00 (xfr#2, to-chk=0/3)") == (2, 1001)
     assert dry_run.progress("recv 100 a") is None
-    assert dry_run.has_space(107, 10**9) and not dry_run.has_space(10**9, 10**9)
+    assert dry_run.has_space(107, 10**9)
+    assert not dry_run.has_space(10**9, 10**9)
 
 
 def test_a_manifest_knows_contents_and_nothing_else(tmp_path: Path) -> None:
-    here, there = tmp_path / "here", tmp_path / "there"
+    here = tmp_path / "here"
+    there = tmp_path / "there"
     for root in (here, there):
         (root / "sub").mkdir(parents=True)
         (root / "sub" / "a\nb").write_text("1")
@@ -258,16 +275,20 @@ def test_a_manifest_knows_contents_and_nothing_else(tmp_path: Path) -> None:
     (here / "link").symlink_to("/etc/passwd")
     os.mkfifo(here / "pipe")
     (here / "c").chmod(0o755)
-    one, other = Manifest(Tree("a", str(here))), Manifest(Tree("a", str(there)))
+    one = Manifest(Tree("a", str(here)))
+    other = Manifest(Tree("a", str(there)))
     one.read()
     other.read()
-    assert one.summary().digest == other.summary().digest and one.summary().left_out == 2
-    assert one.summary().files == 2 and one.directories == {b"", b"sub"}
+    assert one.summary().digest == other.summary().digest
+    assert one.summary().left_out == 2
+    assert one.summary().files == 2
+    assert one.directories == {b"", b"sub"}
     (here / "c").write_text("3")
     assert one.update({b"c", b"sub/a\nb", b"gone"}) == {b"c"}
     assert one.summary().digest != other.summary().digest
     (here / "c").unlink()
-    assert one.update({b"c"}) == {b"c"} and not one.has(b"c")
+    assert one.update({b"c"}) == {b"c"}
+    assert not one.has(b"c")
 
 
 def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) -> None:
@@ -275,7 +296,8 @@ def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) ->
     path.write_text("1")
     manifest = Manifest(Tree("a", str(tmp_path)))
     manifest.read()
-    before, status = manifest.summary(), path.stat()
+    before = manifest.summary()
+    status = path.stat()
     path.write_text("2")
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
     manifest.read()
@@ -291,21 +313,26 @@ def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
         (tmp_path / "new").write_text("x")
         (tmp_path / "new").rename(tmp_path / "final\n")
         found = watch.take()
-        assert found.touched == {b"new", b"final\n"} and found.created == {b"new"} and not found.whole
+        assert found.touched == {b"new", b"final\n"}
+        assert found.created == {b"new"}
+        assert not found.whole
         (tmp_path / "sub").mkdir()
         assert watch.take().whole
         watch.add(b"sub")
         (tmp_path / "sub" / "file").write_text("x")
-        assert watch.take().written == {b"sub/file"} and watch.opened() == [b"new", b"sub/file"]
+        assert watch.take().written == {b"sub/file"}
+        assert watch.opened() == [b"new", b"sub/file"]
     finally:
         watch.close()
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="not installed: openssh-client")
 def test_places_write_for_nobody_else_and_forget(tmp_path: Path) -> None:
-    places, tree = StateFiles(str(tmp_path)), Tree("portal", "/srv/portal")
+    places = StateFiles(str(tmp_path))
+    tree = Tree("portal", "/srv/portal")
     key, secret = places.make_keys()
-    assert places.make_keys() == (key, secret) and ssh.public_key(key) == key
+    assert places.make_keys() == (key, secret)
+    assert ssh.public_key(key) == key
     places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
     login = tmp_path / ".ssh" / "authorized_keys"
     assert KEY in login.read_text()
@@ -315,13 +342,16 @@ def test_places_write_for_nobody_else_and_forget(tmp_path: Path) -> None:
     assert login.read_text() == "", "over the daemon nobody logs in"
     places.new_backup("portal").mkdir()
     places.forget()
-    assert not login.exists() and not places.key.exists() and (places.directory / "aside").is_dir()
+    assert not login.exists()
+    assert not places.key.exists()
+    assert (places.directory / "aside").is_dir()
 
 
 def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    places, kept = StateFiles(str(tmp_path)), []
+    places = StateFiles(str(tmp_path))
+    kept = []
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
     real = time.gmtime
@@ -331,7 +361,8 @@ def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
         kept.append(places.new_backup("portal"))
         kept[-1].mkdir()
         places.prune_backups("portal")
-    assert [path for path in kept if path.exists()] == kept[3:] and foreign.exists()
+    assert [path for path in kept if path.exists()] == kept[3:]
+    assert foreign.exists()
 
 
 def test_only_equal_digests_count_as_synchronised() -> None:
@@ -354,7 +385,8 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     seen.changed(["a"])
     assert state() == "behind"
     seen.compared({"a": False}, 2.0, "today")
-    assert state() == "behind" and seen.unlike_since("a") == 2.0
+    assert state() == "behind"
+    assert seen.unlike_since("a") == 2.0
     seen.shown["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
     assert state() == "failed", "what stands in the way is said"
     seen.shown["progress"] = {"tree": "a", "of_files": 0}

@@ -28,11 +28,13 @@ class Pair:
     """An active gateway's tree and a passive one's; between them a shell that runs the forced command and no other."""
 
     def __init__(self, directory: Path, file_mb: int = 1024) -> None:
-        self.here, self.there = directory / "passive", directory / "active"
+        self.here = directory / "passive"
+        self.there = directory / "active"
         for one in (self.here, self.there, directory / "state", directory / "own"):
             one.mkdir()
         self.trees = Tree("portal", str(self.there), file_mb=file_mb), Tree("portal", str(self.here), file_mb=file_mb)
-        self._places, self._own_places = StateFiles(str(directory / "state")), StateFiles(str(directory / "own"))
+        self._places = StateFiles(str(directory / "state"))
+        self._own_places = StateFiles(str(directory / "own"))
         for tree, places in zip(self.trees, (self._places, self._own_places), strict=True):
             places.make_keys()
             places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("127.0.0.1",)), 22, True, RSYNC)
@@ -122,7 +124,9 @@ def test_a_file_in_whose_place_comes_what_is_not_copied_goes(tmp_path: Path) -> 
     with (pair.there / "large").open("r+") as file:
         file.truncate(2 * 1024 * 1024)
     assert pair.pull().deleted == 3
-    assert pair.alike and not (pair.here / "link").exists() and not (pair.here / "large").exists()
+    assert pair.alike
+    assert not (pair.here / "link").exists()
+    assert not (pair.here / "large").exists()
 
 
 def test_the_links_of_the_gateway_that_has_become_passive_stay_unless_a_file_comes_in_their_place(pair: Pair) -> None:
@@ -133,10 +137,13 @@ def test_the_links_of_the_gateway_that_has_become_passive_stay_unless_a_file_com
     (pair.here / "sub").mkdir()
     (pair.here / "sub" / "deeper").symlink_to("../one")
     pair.pull()
-    assert pair.alike and len([one for one in pair.here.rglob("*") if one.is_symlink()]) == 5
+    assert pair.alike
+    assert len([one for one in pair.here.rglob("*") if one.is_symlink()]) == 5
     (pair.there / "current").write_text("a file")
     pair.pull()
-    assert pair.alike and (pair.here / "current").read_text() == "a file" and not (pair.here / "current").is_symlink()
+    assert pair.alike
+    assert (pair.here / "current").read_text() == "a file"
+    assert not (pair.here / "current").is_symlink()
 
 
 def test_a_directory_that_holds_only_what_is_a_gateways_own_makes_no_difference(pair: Pair) -> None:
@@ -147,7 +154,8 @@ def test_a_directory_that_holds_only_what_is_a_gateways_own_makes_no_difference(
     (pair.here / "theme" / "LICENSE").write_text("ours")
     shutil.rmtree(pair.there / "theme")
     pair.pull()
-    assert (pair.here / "theme" / "LICENSE").read_text() == "ours" and pair.alike
+    assert (pair.here / "theme" / "LICENSE").read_text() == "ours"
+    assert pair.alike
 
 
 def test_what_is_said_to_have_changed_is_copied_though_length_and_second_are_the_same(pair: Pair) -> None:
@@ -167,12 +175,15 @@ def test_directories_are_no_files_to_the_deletion_limit(pair: Pair) -> None:
     shutil.rmtree(pair.there / "empty")
     (pair.there / "file0").unlink()
     result = pair.pull()
-    assert not result.asks and not (pair.here / "empty").exists() and not (pair.here / "file0").exists()
+    assert not result.asks
+    assert not (pair.here / "empty").exists()
+    assert not (pair.here / "file0").exists()
     shutil.rmtree(pair.there)
     pair.there.mkdir()
     (pair.here / "own").mkdir()
     result = pair.pull()
-    assert (result.asks, result.of) == (9, 9) and (pair.here / "file9").exists()
+    assert (result.asks, result.of) == (9, 9)
+    assert (pair.here / "file9").exists()
 
 
 def test_half_a_file_that_nobody_sends_any_more_does_not_lie_about(pair: Pair) -> None:
@@ -183,14 +194,16 @@ def test_half_a_file_that_nobody_sends_any_more_does_not_lie_about(pair: Pair) -
     waiting.mkdir()
     (waiting / "upload").write_text("half")
     pair.pull()
-    assert not waiting.exists() and (pair.here / "sub" / "page").exists()
+    assert not waiting.exists()
+    assert (pair.here / "sub" / "page").exists()
 
 
 def test_however_much_is_said_to_have_changed_what_is_remembered_is_bounded() -> None:
     paths = [str(one) for one in range(MAX_PATHS)]
     assert merge_paths(set(), paths) == set(paths) == merge_paths({"0"}, paths)
     assert merge_paths({"other"}, paths) is None
-    assert merge_paths(None, ["a"]) is None and merge_paths({"a"}, None) is None
+    assert merge_paths(None, ["a"]) is None
+    assert merge_paths({"a"}, None) is None
 
 
 def test_a_further_name_of_a_file_and_a_link_are_noticed(tmp_path: Path) -> None:

@@ -77,7 +77,8 @@ def test_a_link_beyond_those_that_are_compared_is_named(active: Gateway, passive
 def test_a_link_to_a_place_that_the_agent_may_not_enter_is_named(
     active: Gateway, passive: Gateway, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    closed, stat = tmp_path / "closed", os.stat
+    closed = tmp_path / "closed"
+    stat = os.stat
 
     def refuse(path, **options):  # root may enter everything
         if str(path).startswith(str(closed)):

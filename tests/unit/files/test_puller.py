@@ -33,7 +33,8 @@ class Gateway:
         self.here, self.there, self.state = (directory / name for name in ("here", "there", "state"))
         for path in (self.here, self.there, self.state / "files"):
             path.mkdir(parents=True)
-        self.tree, self.places = Tree(NAME, str(self.here)), StateFiles(str(self.state))
+        self.tree = Tree(NAME, str(self.here))
+        self.places = StateFiles(str(self.state))
         self.places.rules(self.tree).write_text(rsync_rules(()))
         self.places.leave_out(self.tree, ())
         self.source = Source("192.0.2.2", shell=str(self._shell(directory)))
@@ -44,7 +45,8 @@ class Gateway:
 
     def _shell(self, directory: Path) -> Path:
         """Return a program that does for rsync what ssh and the forced command do."""
-        configuration, shell = directory / "rsyncd.conf", directory / "shell"
+        configuration = directory / "rsyncd.conf"
+        shell = directory / "shell"
         rules = {NAME: str(self.places.served(self.tree))}
         configuration.write_text(
             serve_text([Tree(NAME, str(self.there))], rules, ["192.0.2.1"], str(directory / "lock"))
@@ -90,7 +92,8 @@ def test_what_only_this_gateway_had_outlasts_any_number_of_changes_while_deletio
         (gateway.here / f"own{number}").write_text("only here")
     (gateway.there / "changed").write_text("theirs")
     result = gateway.pull()
-    assert result.asks == 9 and (gateway.here / "changed").read_text() == "theirs"
+    assert result.asks == 9
+    assert (gateway.here / "changed").read_text() == "theirs"
     for number in range(MAX_ASIDES + 3):
         (gateway.there / "changed").write_text("x" * number)
         assert gateway.pull("changed").asks == 9
@@ -112,7 +115,8 @@ def test_what_cut_off_passes_have_left_goes_however_deep_it_lies(gateway: Gatewa
     (left / "file").write_text("x")
     gateway.puller.allow(NAME, 10**6)
     try:
-        assert not gateway.pull().error and not left.exists()
+        assert not gateway.pull().error
+        assert not left.exists()
     finally:  # before pytest, which cannot
         subprocess.run(["rm", "-rf", gateway.here / "d"], check=True)
 
@@ -154,7 +158,8 @@ def test_a_directory_that_is_emptied_bit_by_bit_is_noticed_and_stays_in_question
 def test_where_it_is_kept_is_said_until_it_is_gone(gateway: Gateway) -> None:
     (gateway.here / "own").write_text("only here")
     aside = gateway.pull().aside
-    assert aside and gateway.pull().aside == aside
+    assert aside
+    assert gateway.pull().aside == aside
     shutil.rmtree(aside)
     assert gateway.pull().aside == ""
 
@@ -179,10 +184,12 @@ def test_without_room_to_keep_what_is_ours_nothing_is_overwritten(
     monkeypatch.setattr(pullers, "_same_disk", lambda _one, _other: False)
     monkeypatch.setattr(pullers, "_free", lambda path: 10**12 if path == str(gateway.here) else 1000)
     result = gateway.pull()
-    assert "to archive" in result.error and str(gateway.places.directory) in result.remedy
+    assert "to archive" in result.error
+    assert str(gateway.places.directory) in result.remedy
     assert (gateway.here / "changed").read_text() == "ours"
     monkeypatch.undo()
-    assert not gateway.pull().error and gateway.asides() == [{"changed": "ours"}]
+    assert not gateway.pull().error
+    assert gateway.asides() == [{"changed": "ours"}]
 
 
 @pytest.mark.parametrize("paths", [(), ("big",)], ids=["whole", "single"])
@@ -195,7 +202,8 @@ def test_a_pass_ends_before_the_disk_is_full(
     free = iter([10**12] if not paths else [])
     monkeypatch.setattr(pullers, "_free", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
     result = gateway.pull(*paths)
-    assert "disk is nearly full" in result.error and result.remedy
+    assert "disk is nearly full" in result.error
+    assert result.remedy
     monkeypatch.undo()
     assert not list(gateway.here.rglob(STAGING))
     assert gateway.pull(*paths).error == ""
@@ -209,7 +217,8 @@ def test_what_could_not_be_copied_is_named(gateway: Gateway) -> None:
         (gateway.here / "x" / name).write_text("only here")
     (gateway.there / "x").write_text("a file of this name")
     result = gateway.pull()
-    assert result.asks and "x" in result.partly
+    assert result.asks
+    assert "x" in result.partly
     (gateway.there / "y").write_text("another one")
     assert gateway.pull("y").partly == result.partly, "one file that came says nothing of the others"
 
@@ -238,7 +247,8 @@ def test_nobody_is_asked_about_the_passing_files_of_a_rotation(gateway: Gateway,
 
 
 def test_a_whole_pass_swallows_no_named_file_and_holds_up_no_other_tree(tmp_path: Path) -> None:
-    one, other = Tree("one", "/srv/one"), Tree("other", "/srv/other")
+    one = Tree("one", "/srv/one")
+    other = Tree("other", "/srv/other")
     puller = Puller(RSYNC, StateFiles(str(tmp_path)), lambda _name: 0)
     puller.configure([one, other], passive=True)
     puller._fresh.clear()
@@ -253,12 +263,15 @@ def test_a_whole_pass_swallows_no_named_file_and_holds_up_no_other_tree(tmp_path
 def test_a_pass_that_a_take_over_ends_is_no_fault(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     (gateway.there / "leases").write_text("x")
     monkeypatch.setattr(gateway.puller, "_prepare", lambda _tree: gateway.puller.stop())
-    assert not gateway.pull().error and not (gateway.here / "leases").exists()
+    assert not gateway.pull().error
+    assert not (gateway.here / "leases").exists()
 
 
 def test_a_write_does_not_wait_while_its_tree_is_compared(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     gateway.pull()
-    real, compared, go_on = gateway.puller._lines, threading.Event(), threading.Event()
+    real = gateway.puller._lines
+    compared = threading.Event()
+    go_on = threading.Event()
     commands: list[list[str]] = []
 
     def slow(argv: list[str], *more: Any) -> Iterator[str]:
@@ -278,4 +291,5 @@ def test_a_write_does_not_wait_while_its_tree_is_compared(gateway: Gateway, monk
     finally:
         go_on.set()
     assert within(5, lambda: not gateway.puller.busy)
-    assert len(commands) == 2 and not gateway.puller.results[NAME].error
+    assert len(commands) == 2
+    assert not gateway.puller.results[NAME].error

@@ -24,20 +24,23 @@ class Followed:
     """A tree with more files than are polled at once, and a clock of its own."""
 
     def __init__(self, directory: Path) -> None:
-        self.root, self._now = directory / "tree", 0.0
+        self.root = directory / "tree"
+        self._now = 0.0
         for path in (self.root, directory / "files"):
             path.mkdir()
         for name in ("leases", *map(str, range(3 * tracker.POLLED))):
             (self.root / name).write_bytes(b"1234")
             os.utime(self.root / name, (1, 1))
         self._said: list[set[bytes] | None] = []
-        tree, places = Tree("a", str(self.root)), StateFiles(str(directory))
+        tree = Tree("a", str(self.root))
+        places = StateFiles(str(directory))
         self._tracker = Tracker(tree, places, lambda _name, paths: self._said.append(paths))
         self._tracker.polls = True
         assert self.said() == [None]
 
     def said(self, after_s: float = 0.5) -> list[set[bytes] | None]:
-        self._said, self._now = [], self._now + after_s
+        self._said = []
+        self._now = self._now + after_s
         self._tracker.catch_up(self._now)
         return self._said
 
@@ -71,7 +74,8 @@ WRITES: dict[str, Callable[[int], object]] = {
 @pytest.mark.parametrize("how", WRITES)
 def test_a_write_is_told_once(tree: Followed, file: int, how: str) -> None:
     WRITES[how](file)
-    assert tree.said() == [LEASES] and tree.said() == []
+    assert tree.said() == [LEASES]
+    assert tree.said() == []
 
 
 def test_a_new_file_that_stays_open_and_empty_is_told(tree: Followed) -> None:
@@ -85,7 +89,8 @@ def test_each_write_to_a_mapping_is_told(tree: Followed, file: int) -> None:
         assert tree.said() == []
         for value in range(4):
             mapped[0] = value
-            assert tree.said(30) == [LEASES] and tree.said() == []
+            assert tree.said(30) == [LEASES]
+            assert tree.said() == []
 
 
 def test_a_mapping_is_followed_after_another_writer_has_closed_the_file(tree: Followed, file: int) -> None:
@@ -111,24 +116,28 @@ def test_a_large_file_is_told_less_often_but_at_once_when_closed(
     os.write(file, b"a")
     assert tree.said() == [LEASES]
     os.write(file, b"b")
-    assert tree.said() == [] and tree.said(4) == [LEASES]
+    assert tree.said() == []
+    assert tree.said(4) == [LEASES]
     (tree.root / "leases").write_text("done")
     assert tree.said() == [LEASES]
 
 
 def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
-    seen, pulled = Seen(), []
+    seen = Seen()
+    pulled = []
     for now in range(700):
         seen.reported(["a"], now)
         seen.compared({"a": False}, now, "")
         if seen.may_pull("a", now):
             pulled.append(now)
-    assert pulled == [300, 600] and seen.may_pull("a", 703)
+    assert pulled == [300, 600]
+    assert seen.may_pull("a", 703)
 
 
 def test_a_directory_that_is_made_anew_is_followed_at_once(tree: Followed) -> None:
     shutil.rmtree(tree.root)
-    assert tree.said() == [None] and tree.said() == []
+    assert tree.said() == [None]
+    assert tree.said() == []
     tree.root.mkdir()
     assert tree.said() == [None]
     (tree.root / "leases").write_text("new")
@@ -143,7 +152,8 @@ def test_a_changed_mode_asks_for_a_full_pass(tree: Followed) -> None:
 
 
 def test_a_root_that_is_a_link_is_followed_when_it_is_repointed(tmp_path_factory: pytest.TempPathFactory) -> None:
-    tree, disk = Followed(tmp_path_factory.mktemp("state")), tmp_path_factory.mktemp("disk")
+    tree = Followed(tmp_path_factory.mktemp("state"))
+    disk = tmp_path_factory.mktemp("disk")
     shutil.rmtree(tree.root)
     for target in (disk / "first", disk / "second"):
         target.mkdir()

@@ -29,13 +29,15 @@ class Nobody:
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
 def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Path) -> None:
-    state, root = tmp_path / "state", tmp_path / "portal"
+    state = tmp_path / "state"
+    root = tmp_path / "portal"
     state.mkdir()
     root.mkdir()
     for number in range(3):
         (root / str(number)).write_text("x")
     nobody = cast(AgentSocket, Nobody())
-    process, here = FilesWorker(nobody, nobody), Future[int]()
+    process = FilesWorker(nobody, nobody)
+    here = Future[int]()
     process._configure(
         Files((Tree("portal", str(root)),)).to_json(),
         str(state),
@@ -55,12 +57,11 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
 ) -> None:
     for module, limit in ((worker, "LAST_WRITES_S"), (worker, "RECENT_S"), (participant, "WAITED_S")):
         monkeypatch.setattr(module, limit, 600.0)
-    state, root, nobody = (
-        tmp_path_factory.mktemp("state"),
-        tmp_path_factory.mktemp("leases"),
-        cast(AgentSocket, Nobody()),
-    )
-    process, files = FilesWorker(nobody, nobody), participant.DeclaredFiles(Transition(at=float("inf")))
+    state = tmp_path_factory.mktemp("state")
+    root = tmp_path_factory.mktemp("leases")
+    nobody = cast(AgentSocket, Nobody())
+    process = FilesWorker(nobody, nobody)
+    files = participant.DeclaredFiles(Transition(at=float("inf")))
     process._configure(
         Files((Tree("leases", str(root)),)).to_json(),
         str(state),
@@ -70,7 +71,8 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
         {"key": "", "host_key": "", "secret": "", "addresses": []},
     )
     files.configure({"socket": str(state / STEPS_SOCKET)})
-    tracker, hand_over = process._trackers["leases"], threading.Thread(target=files.before_passive, daemon=True)
+    tracker = process._trackers["leases"]
+    hand_over = threading.Thread(target=files.before_passive, daemon=True)
     assert tracker.known.wait(60)
     process._look({"leases": tracker.summary.digest})
     (root / "leases").write_text("last")
@@ -85,7 +87,8 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
 
 @pytest.mark.parametrize(("used_s", "waited_s"), [(0.0, 0.45), (0.5, 0.25), (0.9, 0.0)])
 def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float) -> None:
-    files, limits = participant.DeclaredFiles(Transition(at=100.0)), list[float]()
+    files = participant.DeclaredFiles(Transition(at=100.0))
+    limits = list[float]()
     monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
     monkeypatch.setattr(files, "_step", lambda _step, limit_s: limits.append(limit_s))
     files.before_passive()
@@ -101,7 +104,8 @@ def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:
     manifest = Manifest(Tree("a", str(tmp_path)))
     try:
         manifest.read()
-        assert manifest.summary().files == 1 and len(manifest.directories) == 1201
+        assert manifest.summary().files == 1
+        assert len(manifest.directories) == 1201
     finally:  # before pytest, which cannot
         (deepest / "file").unlink()
         while deepest != tmp_path:

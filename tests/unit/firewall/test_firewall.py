@@ -19,7 +19,8 @@ from flask_hsmx_cluster.firewall.rules import MOST_PEERS, Peer, Rule, Use, peers
 from flask_hsmx_cluster.settings.model import from_dict
 from tests.web.fake_agent import OWN_ID, PEER_ID, cluster_settings
 
-SYNC, BACKUP = Peer(ip_address("10.99.0.2"), "sync"), Peer(ip_address("fd00:98::2"), "backup")
+SYNC = Peer(ip_address("10.99.0.2"), "sync")
+BACKUP = Peer(ip_address("fd00:98::2"), "backup")
 SERVICE = Peer(ip_address("10.0.0.2"), "service")
 
 
@@ -98,7 +99,8 @@ def all_rules() -> tuple[Rule, ...]:
 
 
 def test_as_text_for_nftables_and_iptables() -> None:
-    nft, iptables = firewall_rules.nftables(all_rules()), firewall_rules.iptables(all_rules())
+    nft = firewall_rules.nftables(all_rules())
+    iptables = firewall_rules.iptables(all_rules())
     assert nft.count("accept") == iptables.count("ACCEPT") == len(all_rules()) == 14
     assert "input ip saddr 10.99.0.2 tcp dport 873 accept" in nft
     assert "input ip6 saddr fd00:98::2 udp dport 5555 accept" in nft
@@ -108,10 +110,12 @@ def test_as_text_for_nftables_and_iptables() -> None:
 
 def test_our_own_table_closes_what_only_the_other_gateway_uses() -> None:
     found = firewall_rules.own_table(services(["5.2.02", "5.2.03"], connections=True), [SYNC.address, BACKUP.address])
-    assert "tcp dport { 873, 5432 } drop" in found and "udp dport { 5555 } drop" in found
+    assert "tcp dport { 873, 5432 } drop" in found
+    assert "udp dport { 5555 } drop" in found
     for guests in ("80", " 22", "3780"):  # the portal, administrators, and what has a table of its own
         assert guests not in found
-    assert "ip saddr { 10.99.0.2 } accept" in found and "ip6 saddr { fd00:98::2 } accept" in found
+    assert "ip saddr { 10.99.0.2 } accept" in found
+    assert "ip6 saddr { fd00:98::2 } accept" in found
 
 
 # Does anything let in more?
@@ -132,10 +136,15 @@ def test_single_addresses_are_in_order() -> None:
 
 def test_a_range_and_a_missing_source_are_warned_about() -> None:
     ((key, said),) = judged(host(source="10.99.0.0/24", note="copy"))
-    assert key == "firewall_range" and "5432/tcp (database)" in said and "is 10.99.0.0/24" in said
-    assert "rule 1 (“copy”)" in said and "10.99.0.2" in said
+    assert key == "firewall_range"
+    assert "5432/tcp (database)" in said
+    assert "is 10.99.0.0/24" in said
+    assert "rule 1 (“copy”)" in said
+    assert "10.99.0.2" in said
     ((key, said),) = judged(host(source=""))
-    assert key == "firewall_anybody" and "is no source address" in said and "10.99.0.2" in said
+    assert key == "firewall_anybody"
+    assert "is no source address" in said
+    assert "10.99.0.2" in said
 
 
 def test_rules_for_others_and_of_other_ports_are_not_the_clusters() -> None:

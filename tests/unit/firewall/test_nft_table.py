@@ -20,7 +20,8 @@ from flask_hsmx_cluster.preflight import checks, ports
 from tests.unit.gateways import World, port
 
 SERVICES = services(["5.2.03"])
-PEER, OTHER = ip_address("10.9.0.2"), ip_address("10.8.0.2")
+PEER = ip_address("10.9.0.2")
+OTHER = ip_address("10.8.0.2")
 
 
 class Kernel:
@@ -58,12 +59,20 @@ def table(kernel: Kernel, events: list[str]) -> NftTable:
 
 
 def test_it_is_set_once_and_removed_with_the_other_gateway(table: NftTable, kernel: Kernel) -> None:
-    assert table.keep(SERVICES, []) == "removed" and kernel.commits == 0
-    assert table.keep(SERVICES, [PEER]) == "set" and "ip saddr { 10.9.0.2 } accept" in kernel.body
-    assert table.kept and table.keep(SERVICES, [PEER]) == "in place" and kernel.commits == 1
-    assert table.keep(SERVICES, [PEER, OTHER]) == "set" and "10.8.0.2" in kernel.body
-    assert table.keep(SERVICES, []) == "removed" and kernel.body == "" and not table.kept
-    assert table.keep(SERVICES, []) == "no other gateway yet" and kernel.commits == 3
+    assert table.keep(SERVICES, []) == "removed"
+    assert kernel.commits == 0
+    assert table.keep(SERVICES, [PEER]) == "set"
+    assert "ip saddr { 10.9.0.2 } accept" in kernel.body
+    assert table.kept
+    assert table.keep(SERVICES, [PEER]) == "in place"
+    assert kernel.commits == 1
+    assert table.keep(SERVICES, [PEER, OTHER]) == "set"
+    assert "10.8.0.2" in kernel.body
+    assert table.keep(SERVICES, []) == "removed"
+    assert kernel.body == ""
+    assert not table.kept
+    assert table.keep(SERVICES, []) == "no other gateway yet"
+    assert kernel.commits == 3
 
 
 def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
@@ -73,7 +82,8 @@ def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
     whole = kernel.body
     for changed in ("", whole.replace("drop", "accept")):
         kernel.body = changed
-        assert table.keep(SERVICES, [PEER]) == "set again" and kernel.body == whole
+        assert table.keep(SERVICES, [PEER]) == "set again"
+        assert kernel.body == whole
     assert events == ["firewall_restored"] * 2
 
 
@@ -85,11 +95,14 @@ def test_one_that_a_former_configuration_left_is_removed(kernel: Kernel) -> None
 
 def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kernel: Kernel) -> None:
     kernel.refuses = "nft is not installed."
-    assert table.keep(SERVICES, [PEER]) == "waits: nft is not installed." and not table.kept
+    assert table.keep(SERVICES, [PEER]) == "waits: nft is not installed."
+    assert not table.kept
     ((key, severity, text, remedy),) = table.alarms()
-    assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.") and "nft is not installed." in text
+    assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.")
+    assert "nft is not installed." in text
     kernel.refuses = ""
-    assert table.keep(SERVICES, [PEER]) == "set" and table.alarms() == []
+    assert table.keep(SERVICES, [PEER]) == "set"
+    assert table.alarms() == []
 
 
 def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
@@ -98,7 +111,8 @@ def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
     table.expect(["10.7.0.2", "fe80::1%lan0", "no address", 7, None, {}])
     table.expect({"not": "a list"})
     table.keep(SERVICES, [PEER])
-    assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body and "fe80" not in kernel.body
+    assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body
+    assert "fe80" not in kernel.body
     monkeypatch.setattr("flask_hsmx_cluster.firewall.nft_table.boot_time_s", lambda: 1e12)
     table.keep(SERVICES, [PEER])
     assert "{ 10.9.0.2 }" in kernel.body
@@ -119,7 +133,7 @@ def kernels(world: World) -> dict[str, Kernel]:
     """Let both gateways keep a table, and form the cluster anew."""
     found = {}
     for name, gateway in world.gateways.items():
-        cluster = gateway.service._cluster
+        cluster = gateway.agent.cluster
         found[name] = Kernel()
         cluster.table = NftTable(True, gateway.store.record, found[name])
         cluster.keep_table()
@@ -127,10 +141,11 @@ def kernels(world: World) -> dict[str, Kernel]:
 
 
 def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, kernels: dict[str, Kernel]) -> None:
-    assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body and "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
+    assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body
+    assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
     assert kernels["B"].body == ""
-    world.a.service._cluster.keep_table()
+    world.a.agent.cluster.keep_table()
     assert kernels["A"].body == ""
 
 
@@ -151,7 +166,8 @@ def test_new_addresses_are_let_in_before_they_are_tried(
     monkeypatch.setattr(checks, "reachable", look)
     world.a.service.propose(found["settings"], found["revision"])
     assert seen == [("10.7.0.2", True, True)]
-    assert "10.7.0.2" in kernels["A"].body and "10.7.0.1" in kernels["B"].body
+    assert "10.7.0.2" in kernels["A"].body
+    assert "10.7.0.1" in kernels["B"].body
 
 
 # Rules and trials, as the agent tells them
@@ -174,7 +190,8 @@ def test_a_kernel_that_cannot_be_read_is_said(world: World, monkeypatch: pytest.
 
     monkeypatch.setattr(nftables, "ruleset", refuse)
     told = world.a.service.firewall()
-    assert told["closes"] is None and told["findings"] == []
+    assert told["closes"] is None
+    assert told["findings"] == []
 
 
 @pytest.fixture
@@ -198,7 +215,8 @@ def test_each_direction_is_tried_and_named(heard: World, monkeypatch: pytest.Mon
     expected = "B cannot reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
     assert texts(heard, "A") == texts(heard, "B") == [expected]
     checked = {one["key"]: one["ok"] for one in heard.a.service.preflight()["checked"]}
-    assert not checked["ports"] and checked["firewall"]
+    assert not checked["ports"]
+    assert checked["firewall"]
 
 
 def test_where_nothing_listens_for_files_nothing_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -236,7 +254,7 @@ def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
 
 
 def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    rpc = heard.b.service._rpc
+    rpc = heard.b.agent.rpc
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
         rpc.handle("try_ports", lambda *_, answer=answer: answer)  # type: ignore[misc]
         assert any("its answer cannot be read" in text for text in texts(heard))
@@ -247,7 +265,8 @@ def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest
 
 def test_the_key_says_table_or_off() -> None:
     values = {"HSMX_CLUSTER_FIREWALL_URL": "/fw", "HSMX_CLUSTER_FIRMWARE_VERSION": "5.2.03"}
-    assert Config.load(values).firewall == "off" and Config.load(values).firewall_url == "/fw"
+    assert Config.load(values).firewall == "off"
+    assert Config.load(values).firewall_url == "/fw"
     assert Config.load({**values, "HSMX_CLUSTER_FIREWALL": "table"}).firewall == "table"
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_FIREWALL"):
         Config.load({**values, "HSMX_CLUSTER_FIREWALL": "open"})

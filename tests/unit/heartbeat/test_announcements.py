@@ -14,7 +14,8 @@ from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.heartbeat.announcements import AGAIN_S, AT_ONCE, FULL_S, Announcer, PortFrames
 from flask_hsmx_cluster.linux.frames import FrameRequest, Frames, build_frames
 
-MAC, ASKER = "02:00:00:00:00:01", "02:00:00:00:00:02"
+MAC = "02:00:00:00:00:01"
+ASKER = "02:00:00:00:00:02"
 NEIGHBOUR = b"\2\0\0\0\0\x09"
 
 
@@ -61,7 +62,8 @@ def test_virtual_ips_go_first_and_each_alias_once_before_any_twice() -> None:
     run(announcer, 5.0)
     assert len(wire.sent) == 4 + 2000
     first = [frame for _port, frame in wire.sent[4:1004]]
-    assert all(frame.endswith(b"request") for frame in first) and len(set(first)) == 1000
+    assert all(frame.endswith(b"request") for frame in first)
+    assert len(set(first)) == 1000
     assert len({frame for _port, frame in wire.sent[1004:]}) == 1000
 
 
@@ -101,7 +103,8 @@ def test_nothing_is_announced_after_a_release() -> None:
     announcer.stop()
     before = len(wire.sent)
     announcer.step(6.0)
-    assert len(wire.sent) == before and announcer.due == NEVER
+    assert len(wire.sent) == before
+    assert announcer.due == NEVER
 
 
 def test_a_frame_of_one_address_is_what_scapy_makes_of_it() -> None:
@@ -126,12 +129,15 @@ def test_a_thousand_are_built_in_one_go() -> None:
 
 def test_frames_of_several_requests_are_built_by_one_process_and_after_its_death_by_another() -> None:
     wanted = [FrameRequest("10.0.0.7", MAC)]
-    first, built = builders(wanted), build_frames(wanted)
-    assert len(first) == 1 and builders(wanted) == first
+    first = builders(wanted)
+    built = build_frames(wanted)
+    assert len(first) == 1
+    assert builders(wanted) == first
     for pid in first:
         os.kill(pid, signal.SIGKILL)
     assert build_frames(wanted) == built
-    assert len(builders(wanted)) == 1 and builders(wanted) != first
+    assert len(builders(wanted)) == 1
+    assert builders(wanted) != first
 
 
 def test_what_scapy_cannot_build_is_told_and_the_next_is_built() -> None:

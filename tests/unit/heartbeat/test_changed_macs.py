@@ -13,7 +13,8 @@ from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, Message
 from flask_hsmx_cluster.linux.netlink import RTM_NEWLINK
 from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, runtime_of
 
-NEW, GUEST = bytes.fromhex("020000001100"), bytes.fromhex("02eeeeeeeeee")
+NEW = bytes.fromhex("020000001100")
+GUEST = bytes.fromhex("02eeeeeeeeee")
 
 
 class Watcher:
@@ -53,8 +54,10 @@ def watcher() -> Watcher:
 
 def test_a_mac_that_answers_before_it_is_signed_is_no_alarm_and_no_evidence(watcher: Watcher) -> None:
     answered_at = watcher.core.now
-    assert not watcher.run(2, PEER_MAC, NEW) and watcher.core.ports["lan0"].answered_at == answered_at
-    assert not watcher.run(5, NEW, NEW) and not watcher.said
+    assert not watcher.run(2, PEER_MAC, NEW)
+    assert watcher.core.ports["lan0"].answered_at == answered_at
+    assert not watcher.run(5, NEW, NEW)
+    assert not watcher.said
 
 
 def test_an_alarm_ends_when_its_mac_is_signed(watcher: Watcher) -> None:
@@ -74,7 +77,9 @@ def test_the_new_mac_is_known_while_the_settings_differ(watcher: Watcher) -> Non
 
 def test_a_mac_that_changed_while_this_gateway_was_off_is_no_alarm() -> None:
     watcher = Watcher()
-    assert not watcher.run(0.3, None, NEW) and not watcher.run(5, NEW, NEW) and not watcher.said
+    assert not watcher.run(0.3, None, NEW)
+    assert not watcher.run(5, NEW, NEW)
+    assert not watcher.said
 
 
 def test_one_frame_of_a_guest_is_an_alarm_even_during_a_change(watcher: Watcher) -> None:
@@ -85,10 +90,12 @@ def test_one_frame_of_a_guest_is_an_alarm_even_during_a_change(watcher: Watcher)
 
 def test_many_macs_are_one_alarm_and_few_are_kept(watcher: Watcher) -> None:
     assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
-    assert len(watcher.said) == 1 and len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
+    assert len(watcher.said) == 1
+    assert len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
 
 
 def test_the_next_heartbeat_signs_the_new_mac() -> None:
     runtime = runtime_of(core_at(0.0))
     runtime.netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
-    assert runtime._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW and runtime.stale
+    assert runtime._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW
+    assert runtime.stale

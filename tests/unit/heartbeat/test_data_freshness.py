@@ -9,16 +9,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Path, Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat.data_freshness import (
-    IN_STEP_INTERVAL_S,
-    DataFreshness,
-    FreshnessTracker,
-    seconds_ago,
-    standing,
-)
+from flask_hsmx_cluster.heartbeat.data_freshness import IN_STEP_INTERVAL_S, FreshnessTracker, seconds_ago, standing
 from tests.unit.heartbeat.test_status import runtime_of, showing_of
 
 NOW = 1000.0
@@ -123,19 +118,22 @@ def test_a_wait_for_ever_has_no_end_and_says_what_ends_it(monkeypatch: pytest.Mo
     core = waiting()
     core.replan(replace(PLAN, timing=Timing(stale_wait_s=float("inf"))), NOW)
     alarms, data = told(core, monkeypatch, DataFreshness(True, True))
-    assert data["stale"]["left_s"] is None and "advanced settings" in alarms["stale_wait"].remedy
+    assert data["stale"]["left_s"] is None
+    assert "advanced settings" in alarms["stale_wait"].remedy
     assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 
 def test_who_serves_older_data_says_so_until_the_other_one_follows(monkeypatch: pytest.MonkeyPatch) -> None:
     core = core_of(Start(hold_s=3, claim=True, behind=True))
     alarms, data = told(core, monkeypatch, DataFreshness(False, True, TEXT))
-    assert "stale" in alarms and data["stale"] == {"in_step_at": TEXT, "waits": False, "left_s": 0.0}
+    assert "stale" in alarms
+    assert data["stale"] == {"in_step_at": TEXT, "waits": False, "left_s": 0.0}
     core.handle(events.FollowerSeen(streaming=True, caught_up=False), NOW + 5)
     assert "stale" in told(core, monkeypatch, DataFreshness(False, True, TEXT))[0]
     core.handle(events.FollowerSeen(streaming=True, caught_up=True), NOW + 5)
     alarms, data = told(core, monkeypatch, DataFreshness())
-    assert "stale" not in alarms and data["stale"] is None
+    assert "stale" not in alarms
+    assert data["stale"] is None
 
 
 def told(core: Core, monkeypatch: pytest.MonkeyPatch, known: DataFreshness) -> tuple[dict[str, Any], Any]:

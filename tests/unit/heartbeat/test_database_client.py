@@ -9,7 +9,8 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Term
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient
 
-FIRST, SECOND = Term(7, "a" * 32), Term(9, "a" * 32)
+FIRST = Term(7, "a" * 32)
+SECOND = Term(9, "a" * 32)
 
 
 class Link:
@@ -26,7 +27,8 @@ class Link:
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        answers, self.answers = self.answers, []
+        answers = self.answers
+        self.answers = []
         return answers
 
     def answer(self, verb: str, term: Term | None, result: dict[str, Any] | None) -> None:

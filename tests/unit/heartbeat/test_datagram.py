@@ -24,8 +24,11 @@ from flask_hsmx_cluster.decision.model import (
 )
 from flask_hsmx_cluster.heartbeat.datagram import LONGEST, Challenges, Clone, Codec, DropReason, Received, path_tag
 
-A, B = b"\xaa" * 16, b"\xbb" * 16
-SYNC, BACKUP, LAN = path_tag("sync"), path_tag("backup"), path_tag("ethernet")
+A = b"\xaa" * 16
+B = b"\xbb" * 16
+SYNC = path_tag("sync")
+BACKUP = path_tag("backup")
+LAN = path_tag("ethernet")
 
 
 def codec(node: bytes, peer: bytes, incarnation: int = 1, key: bytes = b"k" * 32, cluster: bytes = b"c" * 8) -> Codec:
@@ -89,7 +92,8 @@ beats = st.builds(
 
 @given(beats)
 def test_what_is_sent_is_what_is_heard(sent: Heartbeat) -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     heard = b.decode(a.encode(sent, SYNC, 2.0), SYNC, 2.0)
     assert isinstance(heard, Received)
@@ -97,7 +101,8 @@ def test_what_is_sent_is_what_is_heard(sent: Heartbeat) -> None:
 
 
 def test_a_cause_that_only_a_later_version_knows_is_passed_over() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     known = Cause(CauseKind.DISK)
     sent = replace(beat(), causes=frozenset({known, Cause(cast("CauseKind", 200))}))
@@ -107,7 +112,8 @@ def test_a_cause_that_only_a_later_version_knows_is_passed_over() -> None:
 
 
 def test_an_echo_tells_when_what_it_answers_was_sent() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     b.decode(a.encode(beat(), SYNC, 2.0), SYNC, 2.5)
     for now in (3.0, 9.0):  # however old it is by then
@@ -120,14 +126,16 @@ def test_an_echo_tells_when_what_it_answers_was_sent() -> None:
 
 
 def test_a_new_incarnation_must_answer_our_challenge() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     assert b.decode(a.encode(beat(), SYNC, 1.0), SYNC, 1.0) is DropReason.UNPROVEN
     greet(a, b)
     assert isinstance(b.decode(a.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
 
 
 def test_replay_is_refused_also_after_a_restart_of_either_side() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     recorded = []
     for _ in range(5):
         recorded.append(a.encode(beat(), SYNC, 1.0))
@@ -143,13 +151,15 @@ def test_replay_is_refused_also_after_a_restart_of_either_side() -> None:
 
 
 def test_a_datagram_counts_only_on_its_own_path() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     assert b.decode(a.encode(beat(), SYNC, 1.0), BACKUP, 1.0) is DropReason.STRANGER
 
 
 def test_identity_refusals() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     assert b.decode(codec(A, B, cluster=b"x" * 8).encode(beat(), SYNC, 1), SYNC, 1) is DropReason.OTHER_CLUSTER
     assert b.decode(codec(A, B, key=b"x" * 32).encode(beat(), SYNC, 1), SYNC, 1) is DropReason.BAD_SIGNATURE
@@ -169,15 +179,18 @@ def test_two_keys_rotate() -> None:
 
 
 def test_round_trip_is_told_without_the_peers_waiting_time() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     b.decode(a.encode(beat(), SYNC, 10.0), SYNC, 10.001)
     answer = a.decode(b.encode(beat(), SYNC, 10.051), SYNC, 10.052)
-    assert isinstance(answer, Received) and answer.rtt_s == pytest.approx(0.002, abs=1e-5)
+    assert isinstance(answer, Received)
+    assert answer.rtt_s == pytest.approx(0.002, abs=1e-5)
 
 
 def test_hostile_bytes_change_nothing_but_a_counter() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     greet(a, b)
     good = a.encode(beat(), SYNC, 1.0)
     dice = random.Random(1)
@@ -201,7 +214,8 @@ def test_hostile_bytes_change_nothing_but_a_counter() -> None:
 
 
 def test_a_recording_on_one_path_keeps_no_other_path_from_proving_itself() -> None:
-    a, b = codec(A, B), codec(B, A)
+    a = codec(A, B)
+    b = codec(B, A)
     recorded = codec(A, B, incarnation=3).encode(beat(), SYNC, 1.0)
     for _ in range(3):
         a.decode(b.encode(beat(), BACKUP, 1.0), BACKUP, 1.0)
@@ -217,7 +231,8 @@ def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> Clone:
 
 
 def test_two_machines_with_one_identity_prove_each_other() -> None:
-    one, copy = codec(A, B), codec(A, B, incarnation=2)
+    one = codec(A, B)
+    copy = codec(A, B, incarnation=2)
     first = heard_clone(copy, one.encode(beat(), LAN, 1.0))
     assert not first.proven, "it may be a recording"
     answer = heard_clone(one, copy.encode(beat(), LAN, 1.0, first.challenge))
@@ -227,7 +242,8 @@ def test_two_machines_with_one_identity_prove_each_other() -> None:
 
 def test_a_recording_of_ourselves_proves_no_clone() -> None:
     """What was recorded of our own earlier run, and of a clone that has gone meanwhile, answers no challenge of now."""
-    earlier, peer = codec(A, B), codec(B, A)
+    earlier = codec(A, B)
+    peer = codec(B, A)
     recorded = []
     for _ in range(5):
         recorded.append(earlier.encode(beat(), LAN, 1.0))
@@ -245,13 +261,16 @@ def test_a_recording_of_ourselves_proves_no_clone() -> None:
 
 
 def test_a_clone_is_proven_on_the_path_of_its_answer_only() -> None:
-    one, copy = codec(A, B), codec(A, B, incarnation=2)
+    one = codec(A, B)
+    copy = codec(A, B, incarnation=2)
     challenge = heard_clone(copy, one.encode(beat(), LAN, 1.0)).challenge
     assert not heard_clone(one, copy.encode(beat(), SYNC, 1.0, challenge)).proven
 
 
 def test_a_proof_of_a_clone_keeps_the_peer_from_nothing() -> None:
-    one, copy, peer = codec(A, B), codec(A, B, incarnation=2), codec(B, A)
+    one = codec(A, B)
+    copy = codec(A, B, incarnation=2)
+    peer = codec(B, A)
     greet(one, peer)
     challenge = heard_clone(copy, one.encode(beat(), LAN, 1.0)).challenge
     assert heard_clone(one, copy.encode(beat(), LAN, 1.0, challenge)).proven
@@ -266,9 +285,11 @@ def test_a_proof_of_a_clone_keeps_the_peer_from_nothing() -> None:
     [(MessageType.BEAT, 0.001, True), (MessageType.BEAT, 0.005, False), (MessageType.OFFER, 0.0, False)],
 )
 def test_a_message_that_comes_over_two_paths_is_news_once(kind: MessageType, later_s: float, stale: bool) -> None:
-    a, b = codec(A, B), codec(B, A, 2)
+    a = codec(A, B)
+    b = codec(B, A, 2)
     greet(a, b)
     first = b.decode(a.encode(beat(), SYNC, 2.0), SYNC, 2.0)
     second = b.decode(a.encode(beat(kind), LAN, 2.0), LAN, 2.0 + later_s)
-    assert isinstance(first, Received) and isinstance(second, Received)
+    assert isinstance(first, Received)
+    assert isinstance(second, Received)
     assert (first.stale, second.stale) == (False, stale)

@@ -72,7 +72,8 @@ def test_a_reference_is_asked_for_once_a_port_has_an_address_beside_it(
     membership: Any = SimpleNamespace(settings=None)
     loop._runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
     loop._look_for_references(membership)
-    assert loop._runtime is not None and loop._runtime.stale is there
+    assert loop._runtime is not None
+    assert loop._runtime.stale is there
 
 
 @pytest.mark.parametrize("renewed_at", [None, 1000.0])
@@ -82,7 +83,8 @@ def test_a_change_does_not_bring_addresses_that_still_wait(loop: HeartbeatLoop, 
     lease = SimpleNamespace(addresses=[], routes=[])
     core = SimpleNamespace(role=Role.ACTIVE, renewed_at=renewed_at, term="its term")
     new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_term=done.append)
-    new.holds, new.reconcile = lambda: NodeRuntime.holds(new), lambda: done.append("reconciled")
+    new.holds = lambda: NodeRuntime.holds(new)
+    new.reconcile = lambda: done.append("reconciled")
     loop._carry_over(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
@@ -179,7 +181,9 @@ def test_whoever_waits_for_a_role_is_told_before_the_disk_is_waited_for() -> Non
 
 def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.AGAIN_S", 0.02)
-    tried, written, full = threading.Event(), threading.Event(), [True]
+    tried = threading.Event()
+    written = threading.Event()
+    full = [True]
     order: list[str] = []
 
     def job(name: str) -> Callable[[], None]:
@@ -207,7 +211,8 @@ def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.M
 
 def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.AGAIN_S", 0.02)
-    written, tries = threading.Event(), []
+    written = threading.Event()
+    tries = []
 
     def write() -> None:
         tries.append(1)
@@ -252,7 +257,9 @@ def test_the_loop_is_woken_only_for_health_reports_that_matter(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     direct(loop, monkeypatch)
-    disk, health, reports = Cause(CauseKind.DISK), Health(), []
+    disk = Cause(CauseKind.DISK)
+    health = Health()
+    reports = []
     loop._runtime = SimpleNamespace(core=SimpleNamespace(health=health), tell=reports.append)  # type: ignore[assignment]
     for bad in (False, True, False):
         loop.report_health(disk, bad)

@@ -23,7 +23,8 @@ class Gateway:
 
     def __init__(self):
         self.runtime = runtime = runtime_of(core_at(0.0))
-        self.core, self.port = runtime.core, runtime.watched["lan0"]
+        self.core = runtime.core
+        self.port = runtime.watched["lan0"]
         self.core.ports["lan0"].carrier = True
         runtime.lease.addresses = runtime.lease.networks = [SHARED]
         runtime.lease.routes = []
@@ -33,7 +34,9 @@ class Gateway:
         self.diverted = False
         runtime.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
-        self.answering, self.forwards, self.asked = True, True, []
+        self.answering = True
+        self.forwards = True
+        self.asked = []
         wire = SimpleNamespace(
             ask=lambda question, insist: not self.asked.append(question),
             answers=lambda: {SHARED.interface.ip.packed} if self.answering else set(),
@@ -43,7 +46,9 @@ class Gateway:
 
     def be(self, role, **told):
         core = self.core
-        core.role, core.renewed_at, core.peer_at = role, 0.0, 0.0
+        core.role = role
+        core.renewed_at = 0.0
+        core.peer_at = 0.0
         ports = (PortReport(PEER_MAC, **told),)
         core.peer = Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, "b"), revision=core.plan.revision, ports=ports)
 
@@ -82,7 +87,8 @@ def test_a_stray_miss_doubles_the_questions_for_a_while(gateway, calm_s, misses)
 def test_an_address_that_never_answered_is_not_mute_and_is_seldom_asked(gateway):
     gateway.answering = False
     gateway.tick(60)
-    assert not gateway.port.mute and len(gateway.asked) == 4
+    assert not gateway.port.mute
+    assert len(gateway.asked) == 4
 
 
 def test_an_address_that_answered_here_has_to_answer_on_the_other_gateway(gateway):
@@ -99,7 +105,8 @@ def test_who_cannot_ask_says_nothing(gateway, lacks):
     gateway.tick(2)
     gateway.answering = False
     evidence = gateway.core.ports["lan0"]
-    evidence.carrier, evidence.unanswered = lacks != "carrier", 3 * (lacks == "ARP")
+    evidence.carrier = lacks != "carrier"
+    evidence.unanswered = 3 * (lacks == "ARP")
     if lacks == "own address":
         gateway.runtime.reconciler.own = []
     gateway.tick(20)
@@ -139,7 +146,8 @@ def test_a_second_port_in_the_same_network_moves_nothing(gateway):
     gateway.be(Role.ACTIVE)
     gateway.runtime.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = lambda guest: KernelRoute(3)
-    assert "another interface" in gateway.tick(2) and not gateway.core.health.causes
+    assert "another interface" in gateway.tick(2)
+    assert not gateway.core.health.causes
 
 
 def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
@@ -161,8 +169,10 @@ def test_forwarding_counts_where_it_was_on(gateway):
 
 
 def test_a_passive_gateway_that_does_not_forward_as_the_other_one_does_is_warned(gateway):
-    gateway.forwards, gateway.core.peer = False, replace(gateway.core.peer, forwards=True)
-    assert "does not forward" in gateway.tick(2) and not gateway.core.health.causes
+    gateway.forwards = False
+    gateway.core.peer = replace(gateway.core.peer, forwards=True)
+    assert "does not forward" in gateway.tick(2)
+    assert not gateway.core.health.causes
 
 
 @pytest.mark.parametrize(("device", "counts"), [(2, True), (9, False), (0, False)], ids=["shared", "PPPoE", "none"])
@@ -180,7 +190,8 @@ def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, de
 )
 def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, severities):
     route = SharedRoute(ip_network("192.0.2.1/32"), ip_address("10.0.0.9"), SHARED.interface.ip, 2)
-    gateway.runtime.lease.routes, gateway.default = [route], found
+    gateway.runtime.lease.routes = [route]
+    gateway.default = found
     gateway.be(Role.ACTIVE)
     gateway.tick(4)
     assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
@@ -195,7 +206,8 @@ def test_the_uplink_may_be_closed(gateway):
 
 
 def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
-    own, seen = gateway.runtime.reconciler.own, []
+    own = gateway.runtime.reconciler.own
+    seen = []
     for gateway.runtime.reconciler.own in (own, [], own):
         seen.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
     assert seen == [False, True, False]
@@ -232,7 +244,8 @@ def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
 def test_a_new_network_inside_a_shared_one_moves_the_role_if_guests_are_there(gateway, guest, moves):
     gateway.be(Role.ACTIVE)
     gateway.tick(1)
-    reconciler, before = gateway.runtime.reconciler, gateway.runtime.reconciler.own
+    reconciler = gateway.runtime.reconciler
+    before = gateway.runtime.reconciler.own
     gateway.runtime.requests.neighbours = lambda device, family: [ip_address(guest).packed]
     reconciler.own = [*before, KernelAddress(7, "10.0.0.193", 26, None)]
     assert "10.0.0.193/26" in gateway.tick(1)

@@ -48,7 +48,8 @@ from tests.unit.heartbeat.test_runtime import core_at, runtime_of
 from tests.unit.settings.test_rules import GOOD
 
 MAC = bytes.fromhex("020000000001")
-GUESTS, STAFF = IPv6Network("2001:db8:5::/64"), IPv6Network("2001:db8:6::/64")
+GUESTS = IPv6Network("2001:db8:5::/64")
+STAFF = IPv6Network("2001:db8:6::/64")
 TOLD = Advertisement((Prefix(GUESTS, True),), dns=(IPv6Address("2001:db8:5::1"),))
 SOURCE = IPv6Address("fe80::5")
 
@@ -87,7 +88,8 @@ class Wire:
         return self.problem
 
     def receive(self) -> list[Solicitation | OtherRouter]:
-        heard, self.heard = self.heard, []
+        heard = self.heard
+        self.heard = []
         return heard
 
 
@@ -151,7 +153,9 @@ def test_the_largest_one_fits_into_a_packet() -> None:
 
 def test_a_ports_router_is_the_same_on_both_gateways_and_another_one_elsewhere() -> None:
     one = virtual_link_local("cluster", "lan0")
-    assert one == virtual_link_local("cluster", "lan0") and one.ip.is_link_local and one.network.prefixlen == 64
+    assert one == virtual_link_local("cluster", "lan0")
+    assert one.ip.is_link_local
+    assert one.network.prefixlen == 64
     assert len({one, virtual_link_local("cluster", "lan1"), virtual_link_local("another", "lan0")}) == 3
 
 
@@ -198,12 +202,14 @@ def test_networks_of_a_port_are_told_in_one() -> None:
 def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
-    assert wire.listens == [2] and advertiser.due == NEVER
+    assert wire.listens == [2]
+    assert advertiser.due == NEVER
     advertiser.start(1000.0)
     times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_S)
     assert times[:FIRST] == [1000.0 + at * FIRST_INTERVAL_S for at in range(FIRST)]
     gaps = [later - one for one, later in zip(times[FIRST - 1 :], times[FIRST:], strict=False)]
-    assert gaps and all(MIN_S <= gap <= MAX_S for gap in gaps)
+    assert gaps
+    assert all(MIN_S <= gap <= MAX_S for gap in gaps)
     assert wire.sent == [(2, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})] * len(times)
     assert ROUTER_LIFETIME_S >= 3 * MAX_S, "two that are lost take no router away"
 
@@ -235,7 +241,8 @@ def test_a_passive_gateway_answers_nobody(forwarding: SimpleNamespace) -> None:
     advertiser.receive(1010.0)
     advertiser.stop()
     advertiser.step(2000.0)
-    assert len(wire.sent) == 1 and advertiser.due == NEVER
+    assert len(wire.sent) == 1
+    assert advertiser.due == NEVER
 
 
 def test_many_ports_take_several_turns(forwarding: SimpleNamespace) -> None:
@@ -243,7 +250,8 @@ def test_many_ports_take_several_turns(forwarding: SimpleNamespace) -> None:
     advertiser = Advertiser({f"lan{at}": port(at) for at in range(100)}, wire)
     advertiser.start(1000.0)
     advertiser.step(1000.0)
-    assert len(wire.sent) == AT_ONCE and advertiser.due == 1000.0
+    assert len(wire.sent) == AT_ONCE
+    assert advertiser.due == 1000.0
     run(advertiser, 1000.0, 1001.0)
     assert [index for index, *_rest in wire.sent] == list(range(100))
 
@@ -298,7 +306,8 @@ def test_who_ends_with_nobody_to_follow_takes_leave_and_ends_no_network(forwardi
     wire = Wire()
     advertiser = active(wire, port(), port(3))
     advertiser.take_leave()
-    assert wire.sent == [(2, 0, {}), (3, 0, {})] and advertiser.due == NEVER
+    assert wire.sent == [(2, 0, {}), (3, 0, {})]
+    assert advertiser.due == NEVER
 
 
 @pytest.mark.parametrize(("heard_s", "leaves"), [(None, True), (0.3, False), (30.0, True)])
@@ -306,7 +315,8 @@ def test_a_gateway_that_ends_asks_whether_the_other_one_is_there(
     forwarding: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, heard_s: float | None, leaves: bool
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", lambda: 2000.0)
-    wire, core = Wire(), core_at(1000.0)
+    wire = Wire()
+    core = core_at(1000.0)
     runtime = runtime_of(core)
     runtime.advertiser = active(wire, port())
     core.peer_at = None if heard_s is None else 2000.0 - heard_s
@@ -319,7 +329,8 @@ def test_changed_settings_take_leave_of_what_is_gone_only(forwarding: SimpleName
     both = replace(TOLD, prefixes=(*TOLD.prefixes, Prefix(STAFF, True)))
     former = active(wire, port(2), port(3), port(4, both))
     now = 1000.0 + FIRST * FIRST_INTERVAL_S
-    last_words, wire = wire.sent, Wire()
+    last_words = wire.sent
+    wire = Wire()
     advertiser = Advertiser({"lan2": port(2), "lan4": port(4), "lan5": port(5)}, wire)
     advertiser.succeed(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
@@ -362,7 +373,8 @@ def test_another_router_is_told_until_it_falls_silent(forwarding: SimpleNamespac
     hear(str(SOURCE), 600, 1000.0)
     assert not keys(1000.0), "the other gateway"
     hear("fe80::9", 600, 1000.0)
-    assert keys(1000.0) == ["other_router_lan2"] and not keys(1601.0)
+    assert keys(1000.0) == ["other_router_lan2"]
+    assert not keys(1601.0)
     hear("fe80::9", 9000, 2000.0)
     assert keys(3000.0) and not keys(4000.0), "however long it says"
     hear("fe80::9", 600, 5000.0)

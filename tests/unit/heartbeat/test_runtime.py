@@ -27,7 +27,8 @@ from flask_hsmx_cluster.linux.ports import HeldAddress, Port
 from flask_hsmx_cluster.settings.model import Advanced
 from tests.unit.settings.test_rules import GOOD
 
-MAC, PEER_MAC = b"\2\0\0\0\0\1", b"\2\0\0\0\0\2"
+MAC = b"\2\0\0\0\0\1"
+PEER_MAC = b"\2\0\0\0\0\2"
 NO_REFERENCE = Cause(CauseKind.NO_REFERENCE)
 
 
@@ -134,7 +135,8 @@ def test_a_reference_that_was_taken_out_of_the_settings_is_missed_no_more(clock:
     assert NO_REFERENCE not in core.health.causes
 
 
-WAN, ROUTER = b"\2\0\0\0\0\3", "203.0.113.254"
+WAN = b"\2\0\0\0\0\3"
+ROUTER = "203.0.113.254"
 
 
 def test_a_reference_on_a_port_without_shared_addresses_is_asked_for_there(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,11 +151,14 @@ def test_a_reference_on_a_port_without_shared_addresses_is_asked_for_there(monke
     }
     found = FrameBook().build(membership, ports)
     assert {name: len(one.references) for name, one in found.items()} == {"lan0": 0, "wan0": 1}
-    assert not found["wan0"].addresses and not found["wan0"].probes
+    assert not found["wan0"].addresses
+    assert not found["wan0"].probes
 
 
 def test_a_dead_upstream_router_is_ill_health(clock: Clock) -> None:
-    core, answers, asked = core_at(clock.now), [[AddressClaim(WAN, ROUTER)]], []
+    core = core_at(clock.now)
+    answers = [[AddressClaim(WAN, ROUTER)]]
+    asked = []
     runtime = runtime_of(core, frozenset({ROUTER}))
     wire: Any = SimpleNamespace(
         receive=lambda: answers.pop() if answers else [], send=lambda frame: asked.append(frame) is None
@@ -163,7 +168,8 @@ def test_a_dead_upstream_router_is_ill_health(clock: Clock) -> None:
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
         tick(runtime, clock, 1)
-    assert NO_REFERENCE not in core.health.causes and len(asked) == 20
+    assert NO_REFERENCE not in core.health.causes
+    assert len(asked) == 20
     tick(runtime, clock, int(REFERENCE_FRESH_S) + 1)
     assert NO_REFERENCE in core.health.causes
 
@@ -175,7 +181,8 @@ def test_a_gateway_without_an_address_beside_any_reference_is_in_ill_health(cloc
     assert NO_REFERENCE not in core.health.causes and not runtime.unasked, "the questions are not built yet"
     runtime.set_frames(frames())
     tick(runtime, clock, 1)
-    assert NO_REFERENCE in core.health.causes and runtime.unasked
+    assert NO_REFERENCE in core.health.causes
+    assert runtime.unasked
 
 
 def link(index: int, flags: int, family: int = 0) -> memoryview:
@@ -188,9 +195,11 @@ def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> N
     runtime.netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
     assert core.ports["lan0"].carrier
     runtime.netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
-    assert core.ports["lan0"].carrier and not runtime.stale
+    assert core.ports["lan0"].carrier
+    assert not runtime.stale
     runtime.netlink([(RTM_DELLINK, 3, link(2, 0))])
-    assert not core.ports["lan0"].carrier and runtime.stale
+    assert not core.ports["lan0"].carrier
+    assert runtime.stale
 
 
 def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
@@ -202,7 +211,8 @@ def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
         clock.now += 0.01
         runtime.tell(events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
         runtime.perform(core.wake(clock.now))
-    assert core.role is Role.PASSIVE and core.phase is Phase.WAITING
+    assert core.role is Role.PASSIVE
+    assert core.phase is Phase.WAITING
     runtime.set_frames(frames())
     for _ in range(100):
         clock.now += 0.01
@@ -223,13 +233,15 @@ class Wire:
 
 def twin(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     core = core_at(clock.now)
-    runtime, wire = runtime_of(core), Wire()
+    runtime = runtime_of(core)
+    wire = Wire()
     runtime.codec = Codec(
         b"c" * 8, b"\xaa" * 16, b"\xbb" * 16, {1: b"k" * 32}, 1, bytes([incarnation] * 8), Challenges()
     )
     path = EthernetPath("lan0 (Ethernet)", path_tag("ethernet"), "lan0")
     stand_in: Any = wire
-    path.wire, path.peer_mac = stand_in, PEER_MAC
+    path.wire = stand_in
+    path.peer_mac = PEER_MAC
     runtime.ethernet = {"lan0": path}
     return runtime, wire
 
@@ -244,14 +256,17 @@ def hear(runtime: NodeRuntime, wire: Wire) -> None:
 
 
 def test_two_agents_of_one_identity_find_each_other_although_they_talk_to_the_peer(clock: Clock) -> None:
-    (one, from_one), (copy, from_copy) = twin(clock, 1), twin(clock, 2)
+    (one, from_one) = twin(clock, 1)
+    (copy, from_copy) = twin(clock, 2)
     for _ in range(50):
         clock.now += 0.1
         for runtime, wire in ((one, from_copy), (copy, from_one)):
             runtime.perform(runtime.core.wake(clock.now))
             hear(runtime, wire)
-    assert one.core.clone_near() and copy.core.clone_near()
-    assert one.core.role is Role.PASSIVE and copy.core.role is Role.PASSIVE
+    assert one.core.clone_near()
+    assert copy.core.clone_near()
+    assert one.core.role is Role.PASSIVE
+    assert copy.core.role is Role.PASSIVE
 
 
 def test_a_recording_is_answered_now_and_then_and_stops_no_failover(clock: Clock) -> None:
@@ -264,7 +279,8 @@ def test_a_recording_is_answered_now_and_then_and_stops_no_failover(clock: Clock
         clock.now += 0.001
         runtime._message("lan0 (Ethernet)", path_tag("ethernet"), data)
     assert 4 <= len(wire.sent) <= 6
-    assert runtime.clone_at == clock.now and not runtime.core.clone_near()
+    assert runtime.clone_at == clock.now
+    assert not runtime.core.clone_near()
 
 
 def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
@@ -296,7 +312,8 @@ def address(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]
 def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock, active: bool, wrong: int) -> None:
     core = core_at(clock.now)
     if active:
-        core.role, core.renewed_at = Role.ACTIVE, clock.now
+        core.role = Role.ACTIVE
+        core.renewed_at = clock.now
     runtime = runtime_of(core)
     runtime.reconciler.shared = frozenset(f"10.50.0.{at}" for at in range(200))
     looks: list[int] = []
@@ -309,7 +326,8 @@ def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock
 
 
 def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_ones(clock: Clock) -> None:
-    before, after = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405), UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
+    before = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
+    after = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
     runtime = runtime_of(core_at(clock.now))
     runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, before)], None)
     assert runtime.former == {}
@@ -321,7 +339,8 @@ def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_
         assert not runtime.former["sync"].quiet
         path.receive = lambda: [b"datagram"]  # type: ignore[method-assign]
         runtime.receive_udp(path)
-    assert heard == ["sync", "sync"] and runtime.former["sync"].quiet
+    assert heard == ["sync", "sync"]
+    assert runtime.former["sync"].quiet
     runtime.receive_udp(runtime.former["sync"])
     assert not runtime.former["sync"].quiet, "it went back: its disk was full"
     runtime.receive_udp(runtime.udp["sync"])
@@ -331,6 +350,9 @@ def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_
 
 
 def test_what_the_other_gateway_has_in_force_says_where_it_is(clock: Clock) -> None:
-    here, there = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405), UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
+    here = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
+    there = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
     _paths, former = udp_paths([UdpPlan("sync", 1, here, there)], None)
-    assert former["sync"].ends == there and former["sync"].name == "sync" and former["sync"].tag == 1
+    assert former["sync"].ends == there
+    assert former["sync"].name == "sync"
+    assert former["sync"].tag == 1

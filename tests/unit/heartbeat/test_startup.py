@@ -118,9 +118,11 @@ def gateway(place: Path, name: str = "a") -> Path:
 
 
 def test_each_gateway_of_a_machine_finds_its_own(tmp_path: Path, shared: Path) -> None:
-    here, there = gateway(tmp_path), gateway(tmp_path, "b")
+    here = gateway(tmp_path)
+    there = gateway(tmp_path, "b")
     TermMemory.of(here).remember(of(7))
-    assert recalled(TermMemory.of(here)) == of(7) and recalled(TermMemory.of(there)) is None
+    assert recalled(TermMemory.of(here)) == of(7)
+    assert recalled(TermMemory.of(there)) is None
     assert [one.stat().st_mode & 0o777 for one in shared.iterdir()] == [0o700, 0o700]
 
 
@@ -175,7 +177,8 @@ def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
 def test_an_agent_without_shared_memory_starts(tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture) -> None:
     shared.rmdir()
     memory = TermMemory.of(gateway(tmp_path))
-    assert "will release the virtual IPs" in caplog.text and recalled(memory) is None
+    assert "will release the virtual IPs" in caplog.text
+    assert recalled(memory) is None
     memory.forget()
     with pytest.raises(OSError):
         memory.remember(of(7))

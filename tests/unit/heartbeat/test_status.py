@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
 from flask_hsmx_cluster.heartbeat import status
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
 from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapshot
 from flask_hsmx_cluster.linux.address_lease import KernelRefusal
@@ -118,7 +118,8 @@ def test_no_alarm_while_both_confirm(monkeypatch: pytest.MonkeyPatch) -> None:
     runtime = runtime_of(core)
     assert data_alarms(runtime, NOW + 60) == {}
     shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert shown["synchronous"] and shown["degraded_since_s"] is None
+    assert shown["synchronous"]
+    assert shown["degraded_since_s"] is None
 
 
 def test_since_when_it_is_no_longer_so(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,7 +135,8 @@ def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.Monke
     runtime = runtime_of(writing_core(synchronous=False))
     assert data_alarms(runtime, NOW + 60) == {}
     shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert not shown["wants_synchronous"] and shown["degraded_since_s"] is None
+    assert not shown["wants_synchronous"]
+    assert shown["degraded_since_s"] is None
 
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
@@ -156,4 +158,5 @@ def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.Mo
     monkeypatch.setattr(status, "boot_time_s", lambda: NOW)
     v4, v6 = snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
     assert (v4["held"], v4["reading"]) == (True, "held")
-    assert (v6["held"], v6["reading"]) == (False, "refused") and "Permission denied" in v6["text"]
+    assert (v6["held"], v6["reading"]) == (False, "refused")
+    assert "Permission denied" in v6["text"]

@@ -21,7 +21,8 @@ def test_a_kernel_without_the_address_family_closes_the_path_and_nothing_else(mo
 
     monkeypatch.setattr("flask_hsmx_cluster.heartbeat.transport.socket.socket", refuse)
     path = UdpPath("sync", 1, ENDS)
-    assert not path.open() and "not supported" in path.problem
+    assert not path.open()
+    assert "not supported" in path.problem
 
 
 def test_a_socket_that_only_reports_errors_does_not_hold_the_loop() -> None:
@@ -35,7 +36,8 @@ def test_a_socket_that_only_reports_errors_does_not_hold_the_loop() -> None:
             raise ConnectionRefusedError
 
     with Broken() as broken:
-        assert Inbox(broken).take(DATAGRAMS_PER_TURN) == [] and len(asked) == DATAGRAMS_PER_TURN
+        assert Inbox(broken).take(DATAGRAMS_PER_TURN) == []
+        assert len(asked) == DATAGRAMS_PER_TURN
 
 
 def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long() -> None:
@@ -45,4 +47,5 @@ def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long(
         sender.send(frame)
         sender.send(bytes(1500))
         whole, cut = Inbox(receiver).take(2)
-    assert whole == frame and len(cut) > len(frame)
+    assert whole == frame
+    assert len(cut) > len(frame)

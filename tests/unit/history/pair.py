@@ -12,6 +12,7 @@ import pytest
 from flask_hsmx_cluster.agent.store import store
 from flask_hsmx_cluster.history import manager, recorder
 from flask_hsmx_cluster.history.archive import Sample
+from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.history.timeline import iso
 from flask_hsmx_cluster.sentence import Sentence
 
@@ -26,8 +27,12 @@ class Pair:
     """:ivar ahead_s: by how much each gateway's wall clock is ahead. :ivar dead: gateways without power."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.world, self.now, self.ahead_s, self.dead = world, NOON, {"A": 0.0, "B": 0.0}, set[str]()
-        self.rtt_ms, self._running = 0.4, "A"
+        self.world = world
+        self.now = NOON
+        self.ahead_s = {"A": 0.0, "B": 0.0}
+        self.dead = set[str]()
+        self.rtt_ms = 0.4
+        self._running = "A"
         for module in (recorder, manager):
             monkeypatch.setattr(module, "time", self)
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now - NOON + 1e6)
@@ -41,7 +46,8 @@ class Pair:
 
     @contextmanager
     def on(self, name: str) -> Iterator[Gateway]:
-        before, self._running = self._running, name
+        before = self._running
+        self._running = name
         try:
             yield self.world.gateways[name]
         finally:
@@ -97,11 +103,13 @@ class Pair:
             return deliver()
 
     def hear(self, name: str) -> None:
-        heartbeat, other = self.world.gateways[name].heartbeat, "AB".replace(name, "")
+        heartbeat = self.world.gateways[name].heartbeat
+        other = "AB".replace(name, "")
         plain = heartbeat.snapshot
 
         def snapshot() -> Json:
-            seen, heard = plain(), other not in self.dead
+            seen = plain()
+            heard = other not in self.dead
             seen["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
             seen["peer"]["role"] = self.world.gateways[other].heartbeat.role if heard else "unknown"
             seen["paths"] = [
@@ -125,7 +133,9 @@ class Pair:
 
 def fill_month(pair: Pair, events: int, days: int = 30) -> None:
     """Give each gateway a sample a minute, and so many events: a failover every third day, and alarms between."""
-    draw, start, minutes = random.Random(1), pair.now - days * 86400, days * 1440
+    draw = random.Random(1)
+    start = pair.now - days * 86400
+    minutes = days * 1440
     for name in "AB":
         samples = []
         for minute in range(minutes):
@@ -144,8 +154,9 @@ def fill_month(pair: Pair, events: int, days: int = 30) -> None:
                 )
             )
         gateway = pair.world.gateways[name]
-        gateway.service._history.archive.add(gateway.store.node_id, samples=samples)
-    now, moves = pair.now, [(minute * 60.0, "") for minute in range(4100, minutes, 4100)]
+        gateway.agent.get(HistoryManager).archive.add(gateway.store.node_id, samples=samples)
+    now = pair.now
+    moves = [(minute * 60.0, "") for minute in range(4100, minutes, 4100)]
     alarms = [(draw.random() * (minutes - 2) * 60, name) for name in "AB" for _ in range(events // 2)]
     for at, name in sorted([*moves, *alarms]):
         pair.now = start + at

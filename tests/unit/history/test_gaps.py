@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.decision import reasons
+from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.history.text import seconds_between
 
 from .pair import Pair
@@ -69,10 +70,10 @@ def test_the_time_of_a_former_member_is_not_listed(
 ) -> None:
     pair = Pair(world, monkeypatch)
     if not has_record:
-        del world.a.service._rpc._handlers["history"]
+        del world.a.agent.rpc._handlers["history"]
     pair.run(2)
     pair.power_off_a()
     pair.run(1)
-    history = world.b.service._history
+    history = world.b.agent.get(HistoryManager)
     monkeypatch.setattr(history, "gateways", lambda: [(world.b.store.node_id, "B")])
     assert listed(pair, "B") == []

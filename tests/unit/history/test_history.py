@@ -15,6 +15,7 @@ from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.history import archive, timeline
 from flask_hsmx_cluster.history.archive import Archive, Head, Sample
+from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.verbs import MAX_LINE
 
@@ -35,7 +36,7 @@ def told(incident: dict[str, Any]) -> list[str]:
 
 
 def file_of(pair: Pair, name: str) -> Archive:
-    return pair.world.gateways[name].service._history.archive
+    return pair.world.gateways[name].agent.get(HistoryManager).archive
 
 
 def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
@@ -93,17 +94,17 @@ def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> 
 
 
 def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
-    heads = [
+    revision_state = [
         Head(10.0, "b", 1, "active", "info"),
         Head(10.001, "b", 2, "announced", "info"),
         Head(10.004, "a", 1, "passive", "info"),
     ]
-    assert [head.kind for head in timeline.in_order(heads)] == ["passive", "active", "announced"]
+    assert [head.kind for head in timeline.in_order(revision_state)] == ["passive", "active", "announced"]
 
 
 def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(world, monkeypatch)
-    del world.a.service._rpc._handlers["history"]
+    del world.a.agent.rpc._handlers["history"]
     pair.run(2)
     assert "A runs an older version" in pair.ask("B", "history")["problem"]
     pair.power_off_a()
@@ -134,7 +135,7 @@ def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
     before = file_of(pair, "A").path.read_bytes()
     for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
-        pair.world.b.service._rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
+        pair.world.b.agent.rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
         assert "cannot be read" in pair.job("A", "copy history")
     assert file_of(pair, "A").path.read_bytes() == before
 
@@ -148,7 +149,8 @@ def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
     pair.run(1)
     first = pair.ask("A", "history", limit=5)
     rest = pair.ask("A", "history", limit=5, before=first["before"])
-    assert [one["text"] for one in rest["incidents"]] == ["Stall 2", "Stall 1", "Stall 0"] and rest["before"] is None
+    assert [one["text"] for one in rest["incidents"]] == ["Stall 2", "Stall 1", "Stall 0"]
+    assert rest["before"] is None
     assert [(mark["failover"], mark["more"]) for mark in first["marks"]] == [(True, 7)]
     middle = pair.ask("B", "incident", id=rest["incidents"][1]["id"])
     assert (middle["next"], middle["previous"]) == (rest["incidents"][0]["id"], rest["incidents"][2]["id"])
@@ -177,7 +179,8 @@ def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
     pair.now += 600
     assert len(json.dumps(pair.ask("B", "history", limit=100))) < 0.75 * MAX_LINE
     found = pair.ask("B", "incident")
-    assert len(json.dumps(found)) < 500_000 and found["omitted"] > len(found["events"]) > 0
+    assert len(json.dumps(found)) < 500_000
+    assert found["omitted"] > len(found["events"]) > 0
 
 
 def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
@@ -200,7 +203,8 @@ def test_a_clock_that_jumps_deletes_nothing(pair: Pair, jump_s: float) -> None:
     pair.ahead_s["A"] = 0
     pair.run(2)
     ids = [sample.id for sample in file_of(pair, "B").samples_after(pair.world.a.store.node_id, 0, 100)]
-    assert len(ids) >= 7 and all(first < second for first, second in pairwise(ids))
+    assert len(ids) >= 7
+    assert all(first < second for first, second in pairwise(ids))
     assert states(pair, "A")["A"][-1] == states(pair, "B")["A"][-1] == "active"
 
 
@@ -232,7 +236,7 @@ def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: 
         pair.hear(name)
     pair.run(2)
     for name in "AB":
-        stalls = [head.node for head in file_of(pair, name).heads() if head.kind == "stall"]
+        stalls = [head.node for head in file_of(pair, name).revision_state() if head.kind == "stall"]
         assert stalls == [world.a.store.node_id] * 2
 
 
@@ -251,8 +255,9 @@ def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, sa
     for _ in range(2):
         pair.run(2)
         for name in "AB":
-            kinds = [head.kind for head in file_of(pair, name).heads()]
-            assert kinds.count("stall") == (3 if same_cluster else 1) and "joined" in kinds
+            kinds = [head.kind for head in file_of(pair, name).revision_state()]
+            assert kinds.count("stall") == (3 if same_cluster else 1)
+            assert "joined" in kinds
             assert {lane[-1] for lane in states(pair, name).values()} == {"active", "passive"}
         world.restart("B")
         pair.hear("B")
@@ -280,7 +285,7 @@ def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> 
         ids = range(count * 10, count * 10 + 10)
         events = [(0.0, {"id": at, "kind": "k", "severity": "info", "text": Sentence("%(n)s", n=at)}) for at in ids]
         file.add(node, events, [Sample(at, at, "active", "", None, 0) for at in ids])
-    assert [(head.node, head.id) for head in file.heads()] == [
+    assert [(head.node, head.id) for head in file.revision_state()] == [
         ("a", 48),
         ("a", 49),
         ("c", 38),
@@ -319,5 +324,5 @@ def test_a_row_in_an_event_of_an_older_version_is_not_shown(tmp_path: Path) -> N
     text = "refused: Failing row contains (1, hunter2)."
     history = Archive(tmp_path / "history.sqlite")
     history.add("a", [(NOON, {"id": 1, "kind": "reapplied", "severity": "info", "text": text, "evidence": [text]})])
-    [event] = history.bodies(history.heads()).values()
+    [event] = history.bodies(history.revision_state()).values()
     assert [event["text"], *event["evidence"]] == ["refused: Failing row contains [redacted]"] * 2

@@ -37,7 +37,8 @@ def test_it_has_every_part_of_both_gateways(pair: Pair) -> None:
     assert [gateway["status"]["node"]["name"] for gateway in found["gateways"]] == ["gateway-1", "gateway-2"]
     assert all(gateway[part] for gateway in found["gateways"] for part in SUPPORT_PARTS)
     assert len(found["gateways"][1]["events"]) == len(pair.world.b.store.events())
-    assert found["gateways"][1]["journal"]["agent"] and found["graphs"]["day"]["series"]["rtt_ms"]
+    assert found["gateways"][1]["journal"]["agent"]
+    assert found["graphs"]["day"]["series"]["rtt_ms"]
     assert missing(found) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
 
@@ -46,10 +47,11 @@ def test_it_says_what_a_dead_or_older_gateway_did_not_add(pair: Pair, dead: bool
     if dead:
         pair.dead.add("B")
     else:
-        del pair.world.b.service._rpc._handlers["support"]
+        del pair.world.b.agent.rpc._handlers["support"]
     found = collected(pair)
     assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= missing(found)
-    assert found["gateways"][1]["events"] and found["gateways"][0]["status"]
+    assert found["gateways"][1]["events"]
+    assert found["gateways"][0]["status"]
 
 
 def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -68,7 +70,7 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
             database_url="postgresql://app:Db%2F33pass@localhost/hotel",
             services=json.dumps({"guest_checks": [{"secret": "radius-Rr08"}]}),
         )
-        monkeypatch.setattr(gateway.service._cluster, "config", config)
+        monkeypatch.setattr(gateway.agent.cluster, "config", config)
     key = pair.world.a.store.keys()[0].secret
     quoted = [
         hook,
@@ -110,8 +112,10 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
         "Bb19",
     ):
         assert secret not in whole
-    assert "https://hooks.example/[redacted]" in whole and "It failed: [redacted]" in whole
-    assert len(found["gateways"][1]["journal"]["systemd"]) == len(quoted) and not found["missing"]
+    assert "https://hooks.example/[redacted]" in whole
+    assert "It failed: [redacted]" in whole
+    assert len(found["gateways"][1]["journal"]["systemd"]) == len(quoted)
+    assert not found["missing"]
 
 
 def test_no_secret_of_a_former_revision_is_in_it(pair: Pair) -> None:
@@ -129,12 +133,14 @@ def test_its_events_name_no_row(pair: Pair) -> None:
     pair.record("B", "verify_differs", "critical", "The data differs", "public.session: Ss42")  # as version 0.2 did
     pair.run(1)
     text = json.dumps(collected(pair)["gateways"][1]["events"])
-    assert "public.session" in text and "Ss42" not in text
+    assert "public.session" in text
+    assert "Ss42" not in text
 
 
 def test_the_log_in_memory_is_bounded() -> None:
     recent = support.RecentLog()
     for number in range(2000):
         recent.handle(logging.makeLogRecord({"msg": f"{number} {'x' * (5000 if number == 1998 else 1)}"}))
-    assert len(recent.lines) == support.MEMORY_LINES and recent.lines[-1].endswith("1999 x")
+    assert len(recent.lines) == support.MEMORY_LINES
+    assert recent.lines[-1].endswith("1999 x")
     assert max(map(len, recent.lines)) <= 1000

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.services.config import ServicesConfig, service_from
 from flask_hsmx_cluster.settings import revisions
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.networks.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
@@ -52,8 +52,10 @@ def test_the_unit_of_a_firmware_in_a_home_with_odd_names() -> None:
     found = unit.read(unit.render(site))
     assert found["ExecStart"] == ['"/home/max 100%%/bin/flask" cluster agent']
     assert found["Environment"] == ['"FLASK_APP=/home/max 100%%/app.py"']
-    assert found["ProtectHome"] == ["read-only"] and "StateDirectory" not in found
-    assert found["ReadWritePaths"] == ["/srv/state", '"-/srv/a b"'] and found["EnvironmentFile"] == ["/etc/env"]
+    assert found["ProtectHome"] == ["read-only"]
+    assert "StateDirectory" not in found
+    assert found["ReadWritePaths"] == ["/srv/state", '"-/srv/a b"']
+    assert found["EnvironmentFile"] == ["/etc/env"]
 
 
 #: As 0.1 had people write it.
@@ -79,7 +81,8 @@ def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
     stated = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     for _ in range(2):
         text = unit.render(machine.site_of(stated, "x:app", []))
-        found, former = unit.read(text), unit.read(BY_HAND)
+        found = unit.read(text)
+        former = unit.read(BY_HAND)
         assert found.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]  # the last one counts
         assert found.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
         assert {key: found[key] for key in former if key in found and key != "ExecStart"} == {
@@ -115,7 +118,8 @@ def test_only_with_the_drop_in_pppd_may_become_root() -> None:
     text = unit.render(SITE)
     assert unit.forbids_setuid(text)
     assert not unit.forbids_setuid(f"{text}\n{machine.PPPOE_TEXT}")
-    assert machine.PPP_PEER.name == pppd.PEER_FILE and machine.PPP_PEER_TEXT.split("\n") == [*pppd.PRIVILEGED, ""]
+    assert machine.PPP_PEER.name == pppd.PEER_FILE
+    assert machine.PPP_PEER_TEXT.split("\n") == [*pppd.PRIVILEGED, ""]
 
 
 @pytest.mark.parametrize(
@@ -166,15 +170,18 @@ def test_install_twice_and_take_it_back(root: Path) -> None:
     setup = machine.Installer(stated, run)
     setup.install(SITE)
     commands = [call.args for call in run.call_args_list]
-    assert commands[0][:2] == ("useradd", "--system") and commands[0][-1] == "hsmx-cluster"
+    assert commands[0][:2] == ("useradd", "--system")
+    assert commands[0][-1] == "hsmx-cluster"
     assert [("systemctl", verb, unit.NAME) in commands for verb in ("enable", "start")] == [True, True]
     machine.write_sysctl.assert_called_once_with(Path("ipv4/ip_nonlocal_bind"), "1")  # type: ignore[attr-defined]
-    assert unit.INSTALLED.read_text() == unit.render(SITE) and '["kea.service"]' in machine.POLKIT.read_text()
+    assert unit.INSTALLED.read_text() == unit.render(SITE)
+    assert '["kea.service"]' in machine.POLKIT.read_text()
 
     unit.INSTALLED.write_text("an older one")
     again = machine.Installer(stated, run)
     again.install(SITE)
-    assert again.renewed and unit.INSTALLED.with_name(f"{unit.NAME}.before").read_text() == "an older one"
+    assert again.renewed
+    assert unit.INSTALLED.with_name(f"{unit.NAME}.before").read_text() == "an older one"
 
     gone = machine.Installer(stated, run)
     gone.uninstall()
@@ -196,7 +203,8 @@ def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypat
 
 def test_a_state_directory_elsewhere_is_made_for_the_agent(root: Path) -> None:
     """systemd makes only those that ``StateDirectory=`` names."""
-    me, mine = pwd.getpwuid(os.getuid()).pw_name, grp.getgrgid(os.getgid()).gr_name
+    me = pwd.getpwuid(os.getuid()).pw_name
+    mine = grp.getgrgid(os.getgid()).gr_name
     former = f"[Service]\nExecStart=x\nUser={me}\nGroup={mine}\n"
     state_dir = root / "lib/firmware/cluster"
     run = mock.Mock(side_effect=lambda *command, **_: nftables.run(*command) if command[0] == "install" else "")
@@ -204,12 +212,15 @@ def test_a_state_directory_elsewhere_is_made_for_the_agent(root: Path) -> None:
         setup = machine.Installer(config(), run)
         setup.install(unit.Site("x:app", ("flask",), str(state_dir), former=former))
         assert (str(state_dir) in [change.what for change in setup.changes]) is changed
-        assert state_dir.stat().st_mode & 0o777 == 0o750 and state_dir.owner() == me
+        assert state_dir.stat().st_mode & 0o777 == 0o750
+        assert state_dir.owner() == me
 
 
 def test_purging_takes_the_state_and_its_memory(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "SHARED_MEMORY", root / "shm")
-    state_dir, memory, other = root / "state", root / "shm/gateway", root / "etc"
+    state_dir = root / "state"
+    memory = root / "shm/gateway"
+    other = root / "etc"
     for target in (memory, other):  # the agent's user may let the link lead anywhere
         for directory in (memory, state_dir, other):
             directory.mkdir(parents=True, exist_ok=True)
@@ -217,13 +228,15 @@ def test_purging_takes_the_state_and_its_memory(root: Path, monkeypatch: pytest.
         machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value="")).uninstall(
             purge=True
         )
-        assert not state_dir.exists() and other.exists() and memory.exists() is (target is other)
+        assert not state_dir.exists()
+        assert other.exists()
+        assert memory.exists() is (target is other)
 
 
 def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
     state_dir = root / "state"
     store = NodeStore(state_dir / "node.sqlite")
-    store.save_heads(Heads(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
+    store.save_revision_state(RevisionState(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
     store.close()
     setup = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value=""))
     with pytest.raises(RequestRefused, match="still in a cluster"):
@@ -367,7 +380,8 @@ def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_
     waits = [
         line for line in _page("upgrading.md").splitlines() if line.startswith("until flask cluster maintenance on |")
     ]
-    assert waits and set(waits) == {waits[0]}
+    assert waits
+    assert set(waits) == {waits[0]}
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert _bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {waits[0]}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
     assert _bash(f"flask() {{ return 127; }}; {waits[0]}; echo on", tmp_path) == "on\n"

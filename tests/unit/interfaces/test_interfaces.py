@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.heartbeat.topology import Key
 from flask_hsmx_cluster.interfaces import edit
 from flask_hsmx_cluster.interfaces import rules as interfaces_rules
 from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
@@ -29,7 +29,7 @@ from flask_hsmx_cluster.preflight import checks
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.addressing import own_addresses
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.gateways import World, in_memory, port, without_real_links
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
@@ -62,7 +62,8 @@ BOTH = having(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]), apart=True), own("
 
 def test_they_survive_their_dict_form() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(BOTH)))) == BOTH
-    assert BOTH.protocol == 3 and GOOD.protocol == 1
+    assert BOTH.protocol == 3
+    assert GOOD.protocol == 1
     assert "interfaces" not in to_dict(GOOD), "so that the digest of older settings stays what it was"
 
 
@@ -91,13 +92,14 @@ def test_what_is_malformed_is_refused(rows: Any) -> None:
 def test_the_store_keeps_them_and_takes_over_one_of_the_former_version(tmp_path: Path) -> None:
     store = NodeStore(tmp_path / "node.sqlite", "A")
     store.identify("m", {})
-    store.save_heads(Heads(revisions.draft(None, BOTH, A, "A", "now", KEY)))
+    store.save_revision_state(RevisionState(revisions.draft(None, BOTH, A, "A", "now", KEY)))
     store.close()
     with closing(sqlite3.connect(tmp_path / "node.sqlite")) as database:
         assert database.execute("SELECT count(*) FROM revision_interface").fetchone() == (5,)
     store = NodeStore(tmp_path / "node.sqlite", "A")
-    heads = store.heads()
-    assert heads is not None and heads.applied.settings == BOTH
+    revision_state = store.revision_state()
+    assert revision_state is not None
+    assert revision_state.applied.settings == BOTH
     store.close()
 
 
@@ -228,18 +230,20 @@ def test_a_port_with_more_addresses_than_can_be_entered_keeps_them_all() -> None
     many = [f"203.0.113.{at}/24" for at in range(1, MAX_ADDRESSES + 2)]
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
     shown = edit.rows(to_dict(GOOD), A, ports)
-    assert [row.port for row in shown] == ["wan1"] and edit.crowded_ports(ports) == ["wan0"]
+    assert [row.port for row in shown] == ["wan1"]
+    assert edit.crowded_ports(ports) == ["wan0"]
     told = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
-    assert list(told.found) == ["wan1"] and told.unmatched == (
-        "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",
-    )
+    assert list(told.found) == ["wan1"]
+    assert told.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(having(own("wan0", b=many[0])))
     (row,) = edit.rows(settings, A, ports[:1])
-    assert row.mine == () and edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
+    assert row.mine == ()
+    assert edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
 
 
 def test_what_is_only_shown_is_not_stated() -> None:
-    settings, ports = to_dict(having(own("gone0", "192.0.2.1/30"))), WITH_WAN[A]
+    settings = to_dict(having(own("gone0", "192.0.2.1/30")))
+    ports = WITH_WAN[A]
     lan = Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False)
     wan = Row("wan0", WAN[A], ("203.0.113.3/29",), False, False)
     kept = {"port": "gone0", "addresses": {A: ["192.0.2.1/30"]}, "apart": False}
@@ -275,15 +279,18 @@ def test_hostile_names_fill_nothing_and_are_cut_short() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
     told = edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
-    assert told.found == {} and told.unmatched[0] == "wan0 is only on this gateway."
+    assert told.found == {}
+    assert told.unmatched[0] == "wan0 is only on this gateway."
     assert all(len(text) < 120 and text.isprintable() for text in told.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
     told = edit.fetched(to_dict(GOOD), B, ["wan0"], many)
-    assert told.found == {} and len(told.unmatched) == 21
+    assert told.found == {}
+    assert len(told.unmatched) == 21
     assert told.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
     told = edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
-    assert told.found == {} and "several times" in told.unmatched[0]
+    assert told.found == {}
+    assert "several times" in told.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
@@ -354,7 +361,8 @@ def test_either_gateway_sets_the_other_ones(world: World) -> None:
     assert both(world) == [["203.0.113.1/29"], ["203.0.113.4/29"]]
     assert propose(world, "B", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))["delivered"]
     assert both(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]], "one gateway's is never copied onto the other"
-    assert "own_addresses" in world.a.event_kinds() and world.b.event_kinds().count("own_addresses") == 1
+    assert "own_addresses" in world.a.event_kinds()
+    assert world.b.event_kinds().count("own_addresses") == 1
 
 
 def test_what_is_no_address_of_the_other_gateway_stops_no_change(world: World) -> None:
@@ -366,7 +374,8 @@ def test_shared_addresses_are_placed_anew_when_an_own_one_beside_them_has_gone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A shared address is a host's as long as the port has an own one in its network, which has the route."""
-    heartbeat, seen = world.a.heartbeat, []
+    heartbeat = world.a.heartbeat
+    seen = []
     apply = heartbeat.apply
     monkeypatch.setattr(
         heartbeat, "apply", lambda one: (seen.append(list(heartbeat.own_ports[0]["addresses"])), apply(one))
@@ -392,7 +401,8 @@ def test_an_own_address_and_the_link_that_ends_on_it_change_together(
 
     monkeypatch.setattr(checks, "reachable", reachable)
     a, b = (world.gateways[name].store.node_id for name in "AB")
-    service, interfaces = world.a.service, []
+    service = world.a.service
+    interfaces = []
     for address in ("10.0.0.1/24", "10.0.0.11/24"):
         held = service.settings()
         links = [one for one in held["settings"]["links"] if one["kind"] != "service"]
@@ -414,7 +424,7 @@ def test_what_one_gateway_cannot_do_is_tried_again(world: World) -> None:
     answer = propose(world, "A", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))
     assert not answer["delivered"] and both(world)[1] == before[1], "B says so, and it is tried again"
     world.b.hand.refuse = ""
-    world.a.service.periodic_jobs()["deliver settings"][1]()
+    world.a.jobs()["deliver settings"][1]()
     assert both(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
 
 
@@ -453,7 +463,7 @@ def test_a_gateway_that_was_away_gets_its_own_later(world: World) -> None:
     assert not propose(world, "A", wan(world, b="203.0.113.4/29"))["delivered"]
     assert both(world)[1] == ["203.0.113.2/29"]
     world.cut = False
-    world.a.service.periodic_jobs()["deliver settings"][1]()
+    world.a.jobs()["deliver settings"][1]()
     assert both(world)[1] == ["203.0.113.4/29"]
 
 
@@ -468,7 +478,7 @@ def test_an_address_of_a_gateway_that_is_away_is_not_taken(world: World, steps: 
         propose(world, "A", wan(world, a="203.0.113.4/29", b="203.0.113.3/29"))
     assert both(world) == before
     world.cut = False
-    world.a.service.periodic_jobs()["deliver settings"][1]()
+    world.a.jobs()["deliver settings"][1]()
     if steps == 1:
         propose(world, "A", wan(world, b="203.0.113.3/29"))
     assert propose(world, "A", wan(world, a="203.0.113.4/29", b="203.0.113.3/29"))["delivered"]

@@ -11,14 +11,16 @@ from tests.unit.gateways import settings_of_one
 def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
     there = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
     monkeypatch.setattr(manager, "managers_of", lambda _settings: there)
-    heads = SimpleNamespace(applied=SimpleNamespace(settings=from_dict(settings_of_one())))
-    interfaces = manager.InterfaceManager(SimpleNamespace(heads=lambda: heads))
+    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=from_dict(settings_of_one())))
+    interfaces = manager.InterfaceManager(SimpleNamespace(revision_state=lambda: revision_state))
     assert "manages lan0" in interfaces.watch()
     before = interfaces.registry.as_dicts(1e9)
     monkeypatch.setattr("flask_hsmx_cluster.agent.manager.boot_time_s", lambda: 1e9)
     interfaces.watch()
-    assert interfaces.alarm_status() == before and before[0]["key"] == "port_managed"
+    assert interfaces.alarm_status() == before
+    assert before[0]["key"] == "port_managed"
     there.clear()
-    assert interfaces.watch() == "nothing else configures the network" and interfaces.alarm_status() == []
-    heads = None
+    assert interfaces.watch() == "nothing else configures the network"
+    assert interfaces.alarm_status() == []
+    revision_state = None
     assert interfaces.watch() == "not in a cluster"

@@ -203,7 +203,8 @@ def test_what_is_found_is_told_with_a_remedy_and_blocks_nothing() -> None:
         )
     )
     assert [(one.key, one.blocking) for one in found] == [("port_managed", False), ("address_listed", False)]
-    assert "addresses and routes" in found[0].text and "KeepConfiguration=yes" in found[0].remedy
+    assert "addresses and routes" in found[0].text
+    assert "KeepConfiguration=yes" in found[0].remedy
 
 
 def test_a_port_that_is_advertised_and_does_not_forward_is_told(monkeypatch: pytest.MonkeyPatch) -> None:

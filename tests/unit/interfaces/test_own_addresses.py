@@ -19,7 +19,8 @@ class Machine:
     """A machine with a port, and what keeps its own addresses."""
 
     def __init__(self, directory: Path, *addresses: str, by_host: bool = False) -> None:
-        self.directory, self.by_host = directory, by_host
+        self.directory = directory
+        self.by_host = by_host
         self.events: list[tuple[str, list[str]]] = []
         heartbeat = FakeHeartbeat(1)
         heartbeat.own_ports = [port("wan0", "", *addresses)]
@@ -57,11 +58,13 @@ def test_what_cannot_be_put_in_force_leaves_all_as_it_was(tmp_path: Path) -> Non
     machine = Machine(tmp_path, "203.0.113.9/29")
     with pytest.raises(KeyError), machine.own.change(stated("203.0.113.3/29")):
         raise KeyError
-    assert machine.addresses == ["203.0.113.9/29"] and not (tmp_path / FILE).exists()
+    assert machine.addresses == ["203.0.113.9/29"]
+    assert not (tmp_path / FILE).exists()
     machine.hand.refuse = "203.0.113.4/29"
     with pytest.raises(NetworkError), machine.own.change(stated("203.0.113.3/29", "203.0.113.4/29")):
         pytest.fail("nothing is put in force")
-    assert machine.addresses == ["203.0.113.9/29"] and machine.events == []
+    assert machine.addresses == ["203.0.113.9/29"]
+    assert machine.events == []
 
 
 def test_an_ipv6_address_whose_prefix_length_was_to_change_is_there_again(tmp_path: Path) -> None:
@@ -140,7 +143,8 @@ def test_a_full_disk_stops_nothing_that_is_in_force(tmp_path: Path, monkeypatch:
 
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses._write", refuse)
     machine.change("203.0.113.3/29")
-    assert "203.0.113.3/29" in machine.addresses and machine.events[0][0] == "own_addresses_failed"
+    assert "203.0.113.3/29" in machine.addresses
+    assert machine.events[0][0] == "own_addresses_failed"
     assert machine.own.restore(stated("203.0.113.3/29")) == "set again"
     assert machine.addresses == ["203.0.113.3/29"]
 
@@ -154,7 +158,8 @@ def test_a_port_that_comes_later_gets_its_address_then(tmp_path: Path) -> None:
     assert [kind for kind, _evidence in machine.events] == ["own_addresses", "own_addresses_failed"], "told once"
     ports[0]["addresses"].clear()
     machine.hand.ports += ports
-    assert machine.own.restore(stated("203.0.113.3/29")) == "set again" and machine.addresses == ["203.0.113.3/29"]
+    assert machine.own.restore(stated("203.0.113.3/29")) == "set again"
+    assert machine.addresses == ["203.0.113.3/29"]
 
 
 def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,14 +170,17 @@ def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, mo
     def read() -> Any:
         return json.loads((tmp_path / FILE).read_text())
 
-    assert read()["ports"] == {"wan0": ["203.0.113.3/29"]} and read()["in_cluster"] is True
-    assert machine.hand.acts == [] and machine.addresses == ["203.0.113.9/29"]
+    assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}
+    assert read()["in_cluster"] is True
+    assert machine.hand.acts == []
+    assert machine.addresses == ["203.0.113.9/29"]
     with pytest.raises(KeyError), machine.own.change(stated("203.0.113.4/29")):
         assert read()["ports"] == {"wan0": ["203.0.113.4/29"]}
         raise KeyError
     assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}
     machine.own.leave()
-    assert read()["in_cluster"] is False and read()["ports"] == {"wan0": ["203.0.113.3/29"]}
+    assert read()["in_cluster"] is False
+    assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}
     machine.change()
     assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}, "another cluster that says nothing of it takes nothing back"
 

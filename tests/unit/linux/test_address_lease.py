@@ -25,7 +25,11 @@ from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.settings.model import Settings
 from tests.unit.settings.test_rules import GOOD
 
-UP, NEW, GONE, NEW_ROUTE, NO_ROUTE = 16, 20, 21, 24, 25
+UP = 16
+NEW = 20
+GONE = 21
+NEW_ROUTE = 24
+NO_ROUTE = 25
 ROUTE = SharedRoute(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), ip_address("10.20.0.1"), 3)
 
 
@@ -52,7 +56,8 @@ class Kernel:
         return len(refusals)
 
     def take(self) -> list[tuple[int, str]]:
-        told, self.batches = [one for batch in self.batches for one in batch], []
+        told = [one for batch in self.batches for one in batch]
+        self.batches = []
         return told
 
 
@@ -85,7 +90,8 @@ def test_a_renewal_has_the_few_and_each_alias_in_turn() -> None:
     for _ in range(ALIAS_TURNS):
         lease.renew()
         told = kernel.take()
-        assert [address for _kind, address in told[:2]] == ["10.0.0.100", "fd00::1"] and told[-1][0] == NEW_ROUTE
+        assert [address for _kind, address in told[:2]] == ["10.0.0.100", "fd00::1"]
+        assert told[-1][0] == NEW_ROUTE
         turns.append({address for _kind, address in told[2:-1]})
     assert len(set.union(*turns)) == sum(len(turn) for turn in turns) == 10
 
@@ -97,7 +103,8 @@ def test_a_release_goes_backwards_and_takes_routes_away_first() -> None:
     kernel.take()
     lease.release()
     told = kernel.take()
-    assert told[0][0] == NO_ROUTE and {kind for kind, _address in told[1:]} == {GONE}
+    assert told[0][0] == NO_ROUTE
+    assert {kind for kind, _address in told[1:]} == {GONE}
     assert told[-1][1] == "10.0.0.100", "the others of its network are not moved up into its place one by one"
     lease.renew()
     assert len(kernel.take()) == 13
@@ -109,7 +116,8 @@ def test_a_longer_lease_is_for_all_and_for_once() -> None:
     lease.hold()
     kernel.take()
     lease.hold_for(17)
-    assert kernel.lifetimes == [17] * 12 and len(kernel.take()) == 12
+    assert kernel.lifetimes == [17] * 12
+    assert len(kernel.take()) == 12
     lease.renew()
     assert set(kernel.lifetimes) == {2}
 
@@ -189,7 +197,8 @@ def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_
 def test_a_heartbeat_has_room_for_the_watched_ports() -> None:
     networks = tuple(Network(ip_interface(f"10.{at + 20}.0.1/16"), f"lan0.{at}") for at in range(100))
     found = topology.ports_of(replace(GOOD, networks=networks))
-    assert found[0] == "lan0" and len(found) == 8
+    assert found[0] == "lan0"
+    assert len(found) == 8
     assert len(topology.shared_by_port(replace(GOOD, networks=networks))) == 101, (
         "the others carry their addresses, too"
     )

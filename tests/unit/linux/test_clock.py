@@ -13,7 +13,8 @@ from flask_hsmx_cluster.linux.clock import Moment
 
 @pytest.mark.parametrize("step_s", [3600, -400 * 86400])
 def test_a_step_of_the_wall_clock_moves_no_moment_of_this_boot(step_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    here, there = Moment.after(600), replace(Moment.after(600), boot_id="another boot")
+    here = Moment.after(600)
+    there = replace(Moment.after(600), boot_id="another boot")
 
     class Stepped(datetime):
         @classmethod

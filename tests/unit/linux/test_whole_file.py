@@ -14,16 +14,19 @@ def test_it_takes_the_place_of_the_former_one_and_nothing_else_is_left(tmp_path:
     path = tmp_path / "settings"
     file_io.write(path, "former")
     file_io.write(path, "né".encode("latin-1"), mode=0o640)
-    assert path.read_bytes() == b"n\xe9" and path.stat().st_mode & 0o777 == 0o640
+    assert path.read_bytes() == b"n\xe9"
+    assert path.stat().st_mode & 0o777 == 0o640
     assert os.listdir(tmp_path) == ["settings"]
 
 
 def test_a_link_is_replaced_and_not_followed(tmp_path: Path) -> None:
-    path, other = tmp_path / "settings", tmp_path / "other"
+    path = tmp_path / "settings"
+    other = tmp_path / "other"
     other.write_text("somebody else's")
     path.symlink_to(other)
     file_io.write(path, "ours")
-    assert path.read_text() == "ours" and other.read_text() == "somebody else's"
+    assert path.read_text() == "ours"
+    assert other.read_text() == "somebody else's"
 
 
 def test_a_full_disk_leaves_the_former_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -35,7 +38,8 @@ def test_a_full_disk_leaves_the_former_one(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(OSError, match="No space"):
         file_io.write(path, "new")
-    assert path.read_text() == "former" and os.listdir(tmp_path) == ["settings"]
+    assert path.read_text() == "former"
+    assert os.listdir(tmp_path) == ["settings"]
 
 
 def test_file_and_name_are_on_the_disk_in_this_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,5 +48,6 @@ def test_file_and_name_are_on_the_disk_in_this_order(tmp_path: Path, monkeypatch
     monkeypatch.setattr(os, "fsync", lambda file: synced.append((os.readlink(f"/proc/self/fd/{file}"), path.exists())))
     file_io.write(path, "new")
     (file, renamed), directory = synced
-    assert file.startswith(f"{tmp_path}/.settings.") and not renamed
+    assert file.startswith(f"{tmp_path}/.settings.")
+    assert not renamed
     assert directory == (str(tmp_path), True)

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.networks import manager
-from tests.unit.linux.test_address_lease import GOOD
+from tests.unit.settings.test_rules import GOOD
 
 
 @pytest.mark.parametrize("proxies", [False, True])
@@ -17,7 +17,7 @@ def test_the_firmware_is_read_every_second_after_a_takeover(monkeypatch, proxies
     settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
     gateway = SimpleNamespace(now=0.0, role="passive", reads=[])
     cluster = Mock(replaced=False, role=lambda: gateway.role)
-    cluster.heads().applied.settings = settings
+    cluster.revision_state().applied.settings = settings
     cluster.heartbeat.ports.return_value = []
     monkeypatch.setattr(manager, "boot_time_s", lambda: gateway.now)
     monkeypatch.setattr(manager, "read_references", lambda: gateway.reads.append(gateway.now))
@@ -27,7 +27,8 @@ def test_the_firmware_is_read_every_second_after_a_takeover(monkeypatch, proxies
     monkeypatch.setattr(manager, "KeptTable", lambda *_: Mock(apply=lambda *_: False))
     period_s, check = manager.NetworksManager(cluster, Mock(), Mock()).periodic_jobs()[manager.JOB]
     check()
-    gateway.now, gateway.role = 2.0, "active"
+    gateway.now = 2.0
+    gateway.role = "active"
     while gateway.now < 22:
         check()
         gateway.now += period_s()

@@ -16,11 +16,11 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.control import MAX_LINE, MAX_MESSAGE
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.networks.config import MAX_ADVERTISED, MAX_ALIASES, MAX_ROUTES, Alias, Network, Route
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.model import MAX_SIZE, Settings, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads, Offer, Revision, RevisionRefused
+from flask_hsmx_cluster.settings.revisions import Offer, Revision, RevisionRefused, RevisionState
 from tests.unit.gateways import World, in_memory, port
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
@@ -271,7 +271,7 @@ def many(count: int, note: str = "room 1234") -> Settings:
 def test_two_thousand_aliases_fit_into_every_message() -> None:
     settings = many(MAX_ALIASES)
     assert found(settings) == {}
-    head = Heads(revisions.draft(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE)
+    head = RevisionState(revisions.draft(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE)
     other = revisions.draft(head, replace(settings, routes=()), B, "B", "now", KEY)
     told = json.dumps(revisions.offer(replace(head, conflict=other)).to_dict())
     assert len(told) < MAX_MESSAGE
@@ -292,11 +292,11 @@ def path() -> Iterator[Path]:
 
 def test_they_survive_a_restart(path: Path) -> None:
     store = NodeStore(path)
-    heads = Heads(revisions.draft(None, ADVERTISED, A, "A", "now", KEY))
-    store.save_heads(heads, [KEY])
+    revision_state = RevisionState(revisions.draft(None, ADVERTISED, A, "A", "now", KEY))
+    store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(path)
-    assert store.heads() == heads
+    assert store.revision_state() == revision_state
     store.close()
 
 

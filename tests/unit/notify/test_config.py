@@ -11,12 +11,12 @@ import pytest
 
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.notify import config
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)
@@ -33,7 +33,8 @@ def found(*targets: Target) -> dict[str, str]:
 
 def test_they_survive_their_dict_form_and_settings_without_them_are_what_they_were() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
-    assert "notify" not in to_dict(GOOD) and (GOOD.protocol, FULL.protocol) == (1, 4)
+    assert "notify" not in to_dict(GOOD)
+    assert (GOOD.protocol, FULL.protocol) == (1, 4)
 
 
 def test_good_ones_are_taken() -> None:
@@ -125,7 +126,8 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 
 def test_no_password_is_in_what_people_see() -> None:
     shown = rules.masked(to_dict(FULL))
-    assert SECRET not in json.dumps(shown) and SECRET not in repr(FULL)
+    assert SECRET not in json.dumps(shown)
+    assert SECRET not in repr(FULL)
     assert any("monitor.example.com" in text for text in differences.lines(shown).values())
 
 
@@ -145,10 +147,10 @@ def test_a_stored_password_goes_nowhere_else() -> None:
 
 
 def test_the_store_keeps_them(tmp_path: Path) -> None:
-    heads = Heads(revisions.draft(None, FULL, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.db")
-    store.save_heads(heads, [KEY])
+    store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(tmp_path / "node.db")
-    assert store.heads() == heads
+    assert store.revision_state() == revision_state
     store.close()

@@ -223,7 +223,8 @@ def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
     read = message_from_bytes(raw, policy=email_policy)
     assert read["Subject"] == "[gateway-a] ALARM: gateway-b is not heard. Äh. (+1)"
     assert box.words[0] == "ehlo example.com", "the sender's domain"
-    assert read["To"] == "night@example.com, x@example.com" and read["Auto-Submitted"] == "auto-generated"
+    assert read["To"] == "night@example.com, x@example.com"
+    assert read["Auto-Submitted"] == "auto-generated"
     assert "What to do: Check it." in read.get_content()
     assert [word.upper() for word in box.words if word.upper().startswith("RCPT")] == [
         "RCPT TO:<NIGHT@EXAMPLE.COM>",
@@ -241,7 +242,8 @@ def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certif
         pytest.raises(DeliveryFailed, match="does not match"),
     ):
         mail.send(target, MESSAGE)
-    assert not box.mails and not any(word.upper().startswith("AUTH") for word in box.words)
+    assert not box.mails
+    assert not any(word.upper().startswith("AUTH") for word in box.words)
 
 
 @pytest.mark.parametrize(
@@ -272,7 +274,8 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> Non
 def test_what_a_mail_server_refuses_is_said_in_its_words(answers: dict[str, str], words: str) -> None:
     with mailing(Mailbox(answers=answers), security="none") as target, pytest.raises(DeliveryFailed) as refused:
         mail.send(target, MESSAGE)
-    assert words in refused.value.message and refused.value.message.isprintable()
+    assert words in refused.value.message
+    assert refused.value.message.isprintable()
     assert len(refused.value.message) < 400
 
 
@@ -315,7 +318,10 @@ def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -
     with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
         arrived, answer = sending.wait()
-    assert arrived and len(box.mails) == 1 and "e-mail for here@x.org." in answer and "450 greylisted" in answer
+    assert arrived
+    assert len(box.mails) == 1
+    assert "e-mail for here@x.org." in answer
+    assert "450 greylisted" in answer
     assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
     assert sending.later == ("grey@x.org",)
 
@@ -334,13 +340,15 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
     monkeypatch.setattr(mail, "_unacknowledged", lambda _: not arrived)
     with mailing(Mailbox(answers={".": last}), security="none") as target:
         told = outcome(target)
-    assert told["ok"] is arrived and ("did not confirm" in told.get("flaw", "")) is arrived
+    assert told["ok"] is arrived
+    assert ("did not confirm" in told.get("flaw", "")) is arrived
 
 
 def test_a_server_that_hangs_up_on_tls_has_the_mail_too(certificate: Certificate) -> None:
     box = Mailbox(certificate.context, answers={".": "hang up"})
     with mailing(box, fingerprint=certificate.fingerprint) as target:
-        assert "did not confirm" in outcome(target)["flaw"] and len(box.mails) == 1
+        assert "did not confirm" in outcome(target)["flaw"]
+        assert len(box.mails) == 1
 
 
 def test_the_kernel_knows_what_has_not_arrived() -> None:
@@ -360,7 +368,8 @@ def test_what_was_taken_stays_taken_when_the_time_is_up(monkeypatch: pytest.Monk
     monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
     monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
     with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
-        assert outcome(target)["ok"] and outcome(hook)["ok"]
+        assert outcome(target)["ok"]
+        assert outcome(hook)["ok"]
 
 
 def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
@@ -390,7 +399,9 @@ def test_a_webhook_gets_signed_json() -> None:
     signed = headers["X-HSMX-Timestamp"].encode() + b"." + body
     assert headers["X-HSMX-Signature"] == "sha256=" + hmac.new(b"key", signed, hashlib.sha256).hexdigest()
     told = json.loads(body)
-    assert path == "/alarms?a=1" and told["severity"] == "critical" and told["gateway"] == "gateway-a"
+    assert path == "/alarms?a=1"
+    assert told["severity"] == "critical"
+    assert told["gateway"] == "gateway-a"
     assert [(one["state"], one["key"], one["id"]) for one in told["news"]] == [
         ("raised", "peer", "n1"),
         ("over", "disk", "n2"),
@@ -407,7 +418,8 @@ def test_a_reply_does_not_repeat_the_token(quoted: str) -> None:
     with hooked(reply(404, quoted.encode())) as (target, _), pytest.raises(DeliveryFailed, match="404") as refused:
         address = target.address.replace("alarms?a=1", "in/Zx81-long-token?k=Qq72")
         webhook.send(replace(target, address=address), MESSAGE)
-    assert "[redact" in refused.value.message and not any(part in refused.value.message for part in ("Zx81", "Qq72"))
+    assert "[redact" in refused.value.message
+    assert not any(part in refused.value.message for part in ("Zx81", "Qq72"))
 
 
 def test_a_reply_does_not_repeat_the_password() -> None:
@@ -423,7 +435,8 @@ def test_redirects_are_not_followed() -> None:
         pytest.raises(DeliveryFailed) as refused,
     ):
         webhook.send(target, MESSAGE)
-    assert got == [] and "Redirects are not followed" in refused.value.message
+    assert got == []
+    assert "Redirects are not followed" in refused.value.message
 
 
 def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -431,7 +444,8 @@ def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch
         for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
             monkeypatch.setenv(name, proxy.address)
         webhook.send(target, MESSAGE)
-    assert len(got) == 1 and seen == []
+    assert len(got) == 1
+    assert seen == []
 
 
 @pytest.mark.parametrize(
@@ -448,7 +462,9 @@ def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch
 def test_a_bad_receiver_is_said_in_short(answer: Any, words: str) -> None:
     with hooked(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
         webhook.send(target, MESSAGE)
-    assert words in refused.value.message and refused.value.message.isprintable() and len(refused.value.message) < 400
+    assert words in refused.value.message
+    assert refused.value.message.isprintable()
+    assert len(refused.value.message) < 400
 
 
 def test_https_believes_the_stated_certificate_only(certificate: Certificate) -> None:
@@ -484,10 +500,12 @@ def test_each_news_is_a_datagram(transport: str, tmp_path: Path) -> None:
         where = f"udp://127.0.0.1:{there.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
         syslog.send(replace(LOG, address=where), MESSAGE)
         there.settimeout(5)
-        first, second = there.recv(4096), there.recv(4096)
+        first = there.recv(4096)
+        second = there.recv(4096)
     assert first.startswith(b"<26>1 2030-01-02T03:04:05.000+00:00 gateway-a hsmx-cluster ")
     assert first.endswith(" peer - \ufeffALARM: gateway-a: gateway-b is not heard. Äh. Check it.".encode())
-    assert second.startswith(b"<30>1 ") and b" disk - " in second
+    assert second.startswith(b"<30>1 ")
+    assert b" disk - " in second
 
 
 def test_this_machines_own_log_gets_what_the_c_library_would_send(
@@ -501,7 +519,8 @@ def test_this_machines_own_log_gets_what_the_c_library_would_send(
         patch.setattr(syslog, "LOCAL_LOG", str(tmp_path / "log"))
         syslog.send(replace(LOG, address=f"unix:{tmp_path}/log"), MESSAGE)
         there.settimeout(5)
-        first, second = there.recv(4096), there.recv(4096)
+        first = there.recv(4096)
+        second = there.recv(4096)
     time.tzset()
     process = f"hsmx-cluster[{os.getpid()}]: "
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
@@ -516,14 +535,17 @@ def test_over_tcp_octets_are_counted() -> None:
         with there.accept()[0] as connection:
             data = b"".join(iter(lambda: connection.recv(65536), b""))
     size, _, rest = data.partition(b" ")
-    assert rest[: int(size)].endswith(b"Check it.") and rest[int(size) :].partition(b" ")[2].startswith(b"<30>1 ")
+    assert rest[: int(size)].endswith(b"Check it.")
+    assert rest[int(size) :].partition(b" ")[2].startswith(b"<30>1 ")
 
 
 def test_a_line_of_syslog_is_one_line_and_short() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
     line = syslog.written(odd, odd.gateway)
     told = line.decode()
-    assert len(line) <= syslog.LONGEST and b"\n" not in line and told.count(" -_b_c g_te_way hsmx-cluster ") == 1
+    assert len(line) <= syslog.LONGEST
+    assert b"\n" not in line
+    assert told.count(" -_b_c g_te_way hsmx-cluster ") == 1
 
 
 # The process
@@ -534,7 +556,8 @@ def test_a_process_of_its_own_sends_and_says_how_it_went() -> None:
         assert SenderProcess(target, MESSAGE).wait() == (True, "127.0.0.1 answered 200 OK")
         assert len(got) == 1
     arrived, answer = SenderProcess(target, MESSAGE).wait()
-    assert not arrived and "refuses the connection" in answer
+    assert not arrived
+    assert "refuses the connection" in answer
 
 
 def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,7 +59,8 @@ def body(*news: Notice) -> str:
 
 def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
     written = mail.written(MAIL, in_sender(ALARM))
-    assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}" and written["Content-Language"] == "de"
+    assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}"
+    assert written["Content-Language"] == "de"
     assert written.get_content().splitlines()[:3] == [
         "ALARM (kritisch), gateway-a, 2. Jan. 2030, 04:04:05 CET",
         IN_GERMAN,
@@ -88,7 +89,8 @@ def test_an_e_mail_names_the_user_of_an_event() -> None:
 def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
     old = {key: value for key, value in json.loads(json.dumps(ALARM.as_dict())).items() if key != "user"}
     written = body(Notice.from_dict({**old, "at": "yesterday"}))
-    assert TEXT in written and "yesterday" in written
+    assert TEXT in written
+    assert "yesterday" in written
 
 
 def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
@@ -97,7 +99,8 @@ def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
     memory.targets["night"].try_later((ALARM,), MAIL.recipients, "", 0.0)
     memory.save()
     state = StateFile.load(str(tmp_path)).targets["night"]
-    assert IN_GERMAN in body(*state.waiting) and IN_GERMAN in body(*state.put_off[0].news)
+    assert IN_GERMAN in body(*state.waiting)
+    assert IN_GERMAN in body(*state.put_off[0].news)
 
 
 def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: F811
@@ -112,4 +115,5 @@ def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: 
     pair.notifiers["A"]._send = send
     pair.notifiers["B"]._status = lambda: {**pair.status("B"), "alarms": [alarm]}
     assert pair.run(60) == ["A: raised disk"]
-    assert sent[0].language == "de" and IN_GERMAN in body(*sent[0].news)
+    assert sent[0].language == "de"
+    assert IN_GERMAN in body(*sent[0].news)

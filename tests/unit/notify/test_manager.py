@@ -101,7 +101,8 @@ class Pair:
 
     def run(self, seconds: float) -> list[str]:
         """Let time pass; return what was sent meanwhile."""
-        before, end = len(self.post.got), self.clock.now + seconds
+        before = len(self.post.got)
+        end = self.clock.now + seconds
         while self.clock.now < end:
             for name in "AB":
                 if name not in self.dead:
@@ -129,7 +130,8 @@ def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: Wo
     assert pair.notifiers["B"].targets() == {"noc": TARGET}
     for gateway in (world.a, world.b):
         shown = json.dumps([gateway.service.settings(), gateway.service.status()])
-        assert "https://x.example/" in shown and "geheim" not in shown
+        assert "https://x.example/" in shown
+        assert "geheim" not in shown
     held = world.b.service.settings()
     world.b.service.propose(held["settings"], held["revision"])  # as a page does that has no password to give
     assert pair.notifiers["A"].targets() == {"noc": TARGET}
@@ -191,7 +193,8 @@ def test_an_answer_that_was_lost_tells_nothing_twice(pair: Pair) -> None:
 
     pair.world.tap = tap
     pair.world.b.store.record("verify_differs", "critical", "This gateway's data differs from A's")
-    assert pair.run(60) == ["A: event verify_differs"] and lost
+    assert pair.run(60) == ["A: event verify_differs"]
+    assert lost
 
 
 def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
@@ -202,7 +205,7 @@ def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
     pair.run(60)
     pair.world.a.store.record("handover_failed", "warning", "x")
     pair.world.restart("A").heartbeat.role = "active"
-    pair.world.a.heartbeat.membership = pair.world.a.service.membership()
+    pair.world.a.heartbeat.membership = pair.world.a.agent.cluster.membership()
     pair.notifiers["A"] = pair.start("A")
     pair.post.refuses = ""
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
@@ -213,9 +216,12 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
     pair.alarms["A"] = ["disk"]
     pair.run(300)
     (alarm,) = pair.notifiers["A"].alarms()
-    assert alarm[0] == "notify_noc" and "refuses the connection" in alarm[2]
+    assert alarm[0] == "notify_noc"
+    assert "refuses the connection" in alarm[2]
     (shown,) = pair.world.a.service.status()["notify"]
-    assert shown["waiting"] == 1 and shown["failures"] >= 3 and shown["next_s"] > 0
+    assert shown["waiting"] == 1
+    assert shown["failures"] >= 3
+    assert shown["next_s"] > 0
     assert pair.notifiers["A"].test("noc")["delivered"] is False
     pair.post.refuses = ""
     assert pair.notifiers["A"].test("noc")["answer"] == "200 OK"
@@ -230,21 +236,26 @@ def mail_to(pair: Pair, *recipients: str) -> None:
 
 def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twice(pair: Pair) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.flaw, pair.alarms["A"] = "b@x.org is unknown.", ["disk"]
+    pair.post.flaw = "b@x.org is unknown."
+    pair.alarms["A"] = ["disk"]
     assert pair.run(90) == ["A: raised disk"]
     (alarm,) = pair.notifiers["A"].alarms()
-    assert "b@x.org is unknown." in alarm[2] and not pair.notifiers["A"].test("night")["delivered"]
+    assert "b@x.org is unknown." in alarm[2]
+    assert not pair.notifiers["A"].test("night")["delivered"]
     mail_to(pair, "a@x.org")
-    assert pair.run(6) == [] and not pair.notifiers["A"].alarms()
+    assert pair.run(6) == []
+    assert not pair.notifiers["A"].alarms()
 
 
 @pytest.mark.parametrize("for_ever", [False, True])
 def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, for_ever: bool) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.later, pair.alarms["A"] = ("b@x.org",), ["disk"]
+    pair.post.later = ("b@x.org",)
+    pair.alarms["A"] = ["disk"]
     pair.run(12)
     pair.notifiers["A"]._memory = state.StateFile.load(str(pair.world.root / "A"))
-    pair.post.later, pair.post.refuses = (), "452 full" if for_ever else ""
+    pair.post.later = ()
+    pair.post.refuses = "452 full" if for_ever else ""
     for wait_s in (*PUT_OFF_S, 3600):
         pair.clock.now += wait_s
         pair.run(6)
@@ -276,7 +287,8 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
     assert pair.notifiers["A"].alarms()
     pair.world.a.service.failover()
     pair.run(10)
-    assert not pair.notifiers["A"].alarms() and not pair.notifiers["A"].speaks
+    assert not pair.notifiers["A"].alarms()
+    assert not pair.notifiers["A"].speaks
 
 
 @pytest.mark.parametrize(
@@ -346,7 +358,8 @@ def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so(
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
     found = not_ready(status)
-    assert found is not None and "The passive gateway is not healthy." in found.text
+    assert found is not None
+    assert "The passive gateway is not healthy." in found.text
     assert not_ready({**status, "alarms": [{"severity": "critical"}]}) is None
     assert not_ready({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
     assert not_ready({**status, "peer": {"maintenance": True}}) is None
@@ -354,14 +367,16 @@ def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so(
 
 def test_to_look_asks_no_store_and_sees_what_a_status_shows(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     service = world.a.service
-    service._out_of_force, world.a.heartbeat.role = RequestRefused("No port lan0.", "Plug it in."), "standalone"
+    service._out_of_force = RequestRefused("No port lan0.", "Plug it in.")
+    world.a.heartbeat.role = "standalone"
     shown = service.status()
     for name in ("peer", "pairing", "joining", "events"):
         monkeypatch.delattr(type(service._store), name)
     seen = service.situation()
     assert [one["key"] for one in seen["alarms"]] == [one["key"] for one in shown["alarms"]]
     assert "settings_not_in_force" in {one["key"] for one in seen["alarms"]}
-    assert seen["readiness"] == shown["readiness"] and seen["node"]["why"] == shown["node"]["why"]
+    assert seen["readiness"] == shown["readiness"]
+    assert seen["node"]["why"] == shown["node"]["why"]
     assert seen["peer"]["id"] == shown["peer"]["id"]
     assert service._notifier._status == service.situation
 

@@ -141,6 +141,6 @@ def test_a_url_that_an_older_peer_cannot_read_waits_for_its_upgrade(
             save(world, target)
     world.a.service.peer_ports()  # each message tells the peer's protocol
     save(world, target)
-    heads = world.b.store.heads()
-    assert heads is not None
-    assert world.b.store.revision(heads.applied.digest).settings.notify == (target,)
+    revision_state = world.b.store.revision_state()
+    assert revision_state is not None
+    assert world.b.store.revisions.revision(revision_state.applied.digest).settings.notify == (target,)

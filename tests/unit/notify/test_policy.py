@@ -38,7 +38,8 @@ class Listener:
 
     def run(self, seconds: float, *alarms: Notice, limits: Limits = LIMITS, **options: object) -> list[list[str]]:
         """Let time pass with these alarms; return the messages that came meanwhile, as kind and key."""
-        before, end = len(self.got), self.now + seconds
+        before = len(self.got)
+        end = self.now + seconds
         step = max(1.0, seconds / 2000)
         while self.now < end:
             present = {one.ident: one for one in alarms}
@@ -143,7 +144,9 @@ def test_a_target_that_does_not_answer_is_asked_less_and_less_and_nothing_is_los
     for _ in range(12):
         target.voice.failed("refused", target.now)
         waits.append(target.voice.next_at - target.now)
-    assert waits == sorted(waits) and waits[0] < waits[1] and waits[-1] == RETRY_S[1]
+    assert waits == sorted(waits)
+    assert waits[0] < waits[1]
+    assert waits[-1] == RETRY_S[1]
     target.run(10, DISK, PATH)
     target.answers = True
     assert target.run(2 * RETRY_S[1], DISK, PATH) == [["raised disk", "raised path_sync"]]
@@ -155,7 +158,8 @@ def test_the_queue_is_bounded_and_keeps_the_most_severe(target: Listener) -> Non
     target.run(5, DEAD)
     for count in range(3 * MAX_WAITING):
         target.voice.tell([Notice("event", f"e{count}", "x", "a", "warning", "x")], target.now, LIMITS)
-    assert len(target.voice.waiting) == MAX_WAITING and target.voice.dropped == 2 * MAX_WAITING + 1
+    assert len(target.voice.waiting) == MAX_WAITING
+    assert target.voice.dropped == 2 * MAX_WAITING + 1
     assert any(one.key == "peer" for one in target.voice.waiting)
 
 
@@ -218,7 +222,8 @@ def test_the_subject_says_the_worst_first_and_the_body_what_to_do() -> None:
     message = Message("gateway-a", "c", "2030-01-02T03:04:09.000+00:00", news)
     layout = notify_message.Layout(message)
     assert layout.subject() == "[gateway-a] ALARM: gateway-b is not heard. (+1)"
-    assert "What to do: Is it powered on?" in layout.body() and "2030-01-02 03:04:05 UTC" in layout.body()
+    assert "What to do: Is it powered on?" in layout.body()
+    assert "2030-01-02 03:04:05 UTC" in layout.body()
     long = Message("g" * 64, "c", "", (Notice("raised", "", "", "", "critical", "x" * 600),))
     assert len(notify_message.Layout(long).subject()) <= 150
 
@@ -226,7 +231,9 @@ def test_the_subject_says_the_worst_first_and_the_body_what_to_do() -> None:
 def test_news_from_outside_are_one_short_line() -> None:
     data = Notice("event", "i", "k", "g", "info", "a\r\nBcc: all@example.com" + "x" * 5000, at="t").as_dict()
     text = Notice.from_dict(data).text
-    assert "\n" not in text and "\r" not in text and len(text) <= 600
+    assert "\n" not in text
+    assert "\r" not in text
+    assert len(text) <= 600
     for changes in ({"severity": "worst"}, {"kind": "x"}, {"text": 7}, {"times": 0}):
         with pytest.raises((ValueError, TypeError)):
             Notice.from_dict({**data, **changes})
@@ -234,7 +241,8 @@ def test_news_from_outside_are_one_short_line() -> None:
 
 def test_it_waits_a_moment_for_what_belongs_together(target: Listener) -> None:
     target.voice.hear({DISK.ident: DISK}, 0.0, "2030-01-02T03:04:05.000+00:00", LIMITS)
-    assert not target.voice.due(SETTLE_S - 0.1) and target.voice.due(SETTLE_S)
+    assert not target.voice.due(SETTLE_S - 0.1)
+    assert target.voice.due(SETTLE_S)
 
 
 def test_a_critical_alarm_ends_a_long_back_off(target: Listener) -> None:

@@ -6,9 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.heartbeat.topology import Key
-from flask_hsmx_cluster.peer import rpc
-from flask_hsmx_cluster.peer.rpc import (
+from flask_hsmx_cluster.core.rpc.envelope import (
     NO_INCARNATION,
     Receiver,
     SealProblem,
@@ -17,9 +15,15 @@ from flask_hsmx_cluster.peer.rpc import (
     open_answer,
     seal_request,
 )
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.peer import rpc
 
-A, B, C = "aa" * 16, "bb" * 16, "cc" * 16
-KEY, NEXT, OTHER = Key(1, b"k" * 32), Key(2, b"n" * 32), Key(1, b"o" * 32)
+A = "aa" * 16
+B = "bb" * 16
+C = "cc" * 16
+KEY = Key(1, b"k" * 32)
+NEXT = Key(2, b"n" * 32)
+OTHER = Key(1, b"o" * 32)
 
 
 def refused(receiver: Receiver, data: bytes, *keys: Key) -> SealProblem:
@@ -45,7 +49,8 @@ def test_a_replay_is_refused() -> None:
 
 
 def test_a_restarted_receiver_refuses_all_of_before_and_names_its_incarnation() -> None:
-    before, after = Receiver(B), Receiver(B)
+    before = Receiver(B)
+    after = Receiver(B)
     data, asked = seal_request(KEY, A, B, before.incarnation, b"fail over")
     request = after.open_request(data, (KEY,))
     assert request.stale

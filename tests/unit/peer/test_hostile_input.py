@@ -13,6 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.workers import ReplicatorProcess, ServicesProcess, WorkerDown, WorkerProcess
 from flask_hsmx_cluster.control import read_json
+from flask_hsmx_cluster.core.rpc.envelope import open_answer, seal_request
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
@@ -20,7 +21,6 @@ from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
 from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.join import Joining, _Conversation
-from flask_hsmx_cluster.peer.rpc import open_answer, seal_request
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, settings_of_one, without_real_links
 
 DEEP = b"[" * 100_000
@@ -54,8 +54,10 @@ def test_other_json_is_read_as_ever() -> None:
 
 def asked(world: World, payload: bytes) -> Any:
     """Let gateway B ask A for something, whatever it is."""
-    rpc, keys = world.a.service._rpc, world.b.store.keys()
-    own, other = world.a.service._cluster.node_id, world.b.service._cluster.node_id
+    rpc = world.a.agent.rpc
+    keys = world.b.store.keys()
+    own = world.a.agent.cluster.node_id
+    other = world.b.agent.cluster.node_id
     data, request = seal_request(keys[0], other, own, rpc._receiver_of(own).incarnation, payload)
     answer = world.a.service.peer(base64.b64encode(data).decode(), "10.9.0.2")["message"]
     return json.loads(open_answer(base64.b64decode(answer), request))
@@ -64,16 +66,18 @@ def asked(world: World, payload: bytes) -> Any:
 def test_half_a_character_of_the_other_gateway_is_not_understood(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
-    facts = {**world.b.service._cluster.peer_facts_of_self().__dict__, "name": "\ud800"}
+    facts = {**world.b.agent.cluster.own_info().__dict__, "name": "\ud800"}
     before = world.a.store.peer()
     answer = asked(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
-    assert not answer["ok"] and "does not understand" in answer["error"]["message"]
-    assert world.a.store.peer() == before and not [one for one in caplog.records if one.levelno >= logging.ERROR]
+    assert not answer["ok"]
+    assert "does not understand" in answer["error"]["message"]
+    assert world.a.store.peer() == before
+    assert not [one for one in caplog.records if one.levelno >= logging.ERROR]
 
 
 def test_no_port_of_the_other_gateway_is_remembered_that_is_none(world: World) -> None:
     """Read from the node store it would count as damage."""
-    facts = {**world.b.service._cluster.peer_facts_of_self().__dict__, "http_port": 0}
+    facts = {**world.b.agent.cluster.own_info().__dict__, "http_port": 0}
     before = world.a.store.peer()
     asked(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
     assert world.a.store.peer() == before
@@ -119,7 +123,7 @@ def test_a_joiner_that_asks_for_echoes_again_and_again_gets_one_at_a_time(monkey
         def post(data: bytes) -> bytes:
             return base64.b64decode(world.a.service.pair(base64.b64encode(data).decode())["message"])
 
-        cluster = world.b.service._cluster
+        cluster = world.b.agent.cluster
         joiner = pairing.Joiner(cluster.node_id, pairing.code_hash(code))
         joiner.on_offer(post(joiner.hello()))
         facts = cluster.facts(cluster.heartbeat.ports()).to_dict()
@@ -154,7 +158,8 @@ def test_an_answer_of_a_gateway_with_a_code_that_makes_no_sense_fails_the_join(a
 
 def ended(kind: type[WorkerProcess], said: bytes) -> WorkerProcess:
     """Return the agent's end of a process that has said something."""
-    child, (prompt, far) = kind(), socket.socketpair()
+    child = kind()
+    (prompt, far) = socket.socketpair()
     prompt.setblocking(False)
     child._prompt = prompt
     far.sendall(said + b"\n")
@@ -185,7 +190,8 @@ def test_a_process_that_makes_no_sense_is_given_up_and_the_heartbeat_goes_on(
     if (found := hand.receive()) is not None:
         assert found == [], "it says nothing that concerns the core"
         assert hand.receive() is None, "it has gone"
-    assert child.fileno() is None and not child.alive()
+    assert child.fileno() is None
+    assert not child.alive()
 
 
 def test_words_of_a_process_are_recorded_as_words() -> None:
@@ -198,7 +204,8 @@ def test_words_of_a_process_are_recorded_as_words() -> None:
 
 @pytest.mark.parametrize("said", [b"{", b"[]", b'{"id": 1}', b'{"id": 1, "ok": true, "result": 5}', DEEP])
 def test_an_answer_of_a_process_that_makes_no_sense_is_none(said: bytes) -> None:
-    child, (patient, far) = ReplicatorProcess(), socket.socketpair()
+    child = ReplicatorProcess()
+    (patient, far) = socket.socketpair()
     child._patient = patient
     with far:
         far.sendall(said + b"\n")
@@ -220,4 +227,5 @@ MANY = "9" * 5000
 
 @pytest.mark.parametrize("line", [f"recv {MANY} x", f"{MANY} 50% 1MB/s 0:00:01 (xfr#{MANY}, to-chk=0/1)"])
 def test_a_number_without_end_in_what_rsync_says_is_none(line: str) -> None:
-    assert dry_run.planned(dry_run.items([line])) == dry_run.DryRun() and dry_run.progress(line) is None
+    assert dry_run.planned(dry_run.items([line])) == dry_run.DryRun()
+    assert dry_run.progress(line) is None

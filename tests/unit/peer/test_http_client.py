@@ -63,14 +63,16 @@ def server() -> Iterator[Server]:
     server.close()
 
 
-GOOD, DEAD = PeerRoute("127.0.0.9", "127.0.0.2"), PeerRoute("127.0.0.9", "127.0.0.3")
+GOOD = PeerRoute("127.0.0.9", "127.0.0.2")
+DEAD = PeerRoute("127.0.0.9", "127.0.0.3")
 
 
 def test_posts_from_the_own_address(server: Server) -> None:
     assert post([GOOD], server.port, "/x/peer", b"body", 2) == b"hello"
     assert server.callers == ["127.0.0.9"]
     head = server.requests[0].split(b"\r\n")
-    assert head[0] == b"POST /x/peer HTTP/1.1" and b"Content-Type: application/octet-stream" in head
+    assert head[0] == b"POST /x/peer HTTP/1.1"
+    assert b"Content-Type: application/octet-stream" in head
 
 
 def test_the_next_route_is_tried(server: Server) -> None:

@@ -15,6 +15,7 @@ from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.peer import inventory
 from flask_hsmx_cluster.peer.inventory import Inventory
 from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.replication.manager import ReplicationManager
 
 from ..gateways import ENDS_OF_B, World, settings_of_one
 from ..replication.test_forming import MB, Database, databases, state_of, world  # noqa: F401
@@ -61,7 +62,9 @@ def test_a_preview_changes_nothing_and_leaves_the_code_valid(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for name, count in ("A", 2), ("B", 70):
-        monkeypatch.setattr(world.gateways[name].service._data, "count_rows", lambda n=count: {"public.voucher": n})
+        monkeypatch.setattr(
+            world.gateways[name].agent.get(ReplicationManager), "count_rows", lambda n=count: {"public.voucher": n}
+        )
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
     preview = world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)

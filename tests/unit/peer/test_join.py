@@ -38,7 +38,9 @@ def state_of(world: World) -> list[Any]:
     found = []
     for gateway in world.gateways.values():
         store = gateway.store
-        found.append((store.heads(), store.keys(), store.joining(), store.peer(), gateway.heartbeat.membership))
+        found.append(
+            (store.revision_state(), store.keys(), store.joining(), store.peer(), gateway.heartbeat.membership)
+        )
     return found
 
 
@@ -48,22 +50,28 @@ def keys_of(error: ChecksFailed) -> set[str]:
 
 def test_created_cluster_claims_at_once_and_shows_a_code(world: World) -> None:
     made = world.a.service.create(settings_of_one())
-    assert made["revision"] == 1 and made["expires_in_s"] == 600
+    assert made["revision"] == 1
+    assert made["expires_in_s"] == 600
     assert len(made["code"].replace("-", "")) == 20
     membership = world.a.heartbeat.membership
-    assert membership is not None and membership.claim and len(membership.keys[0].secret) == 32
+    assert membership is not None
+    assert membership.claim
+    assert len(membership.keys[0].secret) == 32
     settings = world.a.service.settings()
-    assert settings["formed"] and settings["settings"]["nodes"] == [{"node_id": settings["node_id"], "name": "A"}]
+    assert settings["formed"]
+    assert settings["settings"]["nodes"] == [{"node_id": settings["node_id"], "name": "A"}]
     assert world.a.service.status()["pairing"].keys() == {"expires_in_s"}
 
 
 def test_joined_both_hold_the_same_settings_and_keys(world: World) -> None:
     world.form()
-    a, b = world.a, world.b
-    assert a.store.heads().applied == b.store.heads().applied
+    a = world.a
+    b = world.b
+    assert a.store.revision_state().applied == b.store.revision_state().applied
     assert a.store.keys() == b.store.keys()
     assert [node.name for node in b.heartbeat.membership.settings.nodes] == ["A", "B"]
-    assert b.service.status()["peer"]["firmware"] == "5.3" and not b.heartbeat.membership.claim
+    assert b.service.status()["peer"]["firmware"] == "5.3"
+    assert not b.heartbeat.membership.claim
     assert {
         kind: set(link.ends) for kind in ("sync", "backup") if (link := b.heartbeat.membership.settings.link(kind))
     } == {
@@ -71,7 +79,8 @@ def test_joined_both_hold_the_same_settings_and_keys(world: World) -> None:
         "backup": {a.store.node_id, b.store.node_id},
     }
     assert a.service.status()["pairing"] is None
-    assert not a.service.settings()["pending"] and not b.service.settings()["pending"]
+    assert not a.service.settings()["pending"]
+    assert not b.service.settings()["pending"]
     assert (a.heartbeat.role, b.heartbeat.role) == ("active", "passive")
 
 
@@ -80,21 +89,26 @@ def test_gateways_from_an_image_in_which_an_agent_has_run_join(world: World) -> 
         world.gateways[name].store.close()
     shutil.rmtree(world.root / "B")
     shutil.copytree(world.root / "A", world.root / "B")
-    a, b = world.start("A"), world.start("B")
+    a = world.start("A")
+    b = world.start("B")
     assert b.store.node_id == a.store.node_id
-    assert b.service.status()["alarms"] == [] and "foreign_machine" not in b.event_kinds()
+    assert b.service.status()["alarms"] == []
+    assert "foreign_machine" not in b.event_kinds()
     world.form()
-    assert a.store.node_id != b.store.node_id and len(a.store.heads().applied.settings.nodes) == 2
+    assert a.store.node_id != b.store.node_id
+    assert len(a.store.revision_state().applied.settings.nodes) == 2
 
 
 def test_gateways_with_one_identity_that_are_not_told_apart_join(world: World) -> None:
     """Both have one machine id, and the store knew no network card yet."""
-    a, b = world.a, world.b
+    a = world.a
+    b = world.b
     (world.root / "B" / "machine-id").write_text("machine A")
     with b.store._invalidating_session() as session:
         session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
     world.form()
-    assert a.store.node_id != b.store.node_id and len(a.store.heads().applied.settings.nodes) == 2
+    assert a.store.node_id != b.store.node_id
+    assert len(a.store.revision_state().applied.settings.nodes) == 2
     assert any("same machine ID" in event["text"] for event in b.service.events(10)["events"])
 
 
@@ -105,12 +119,14 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
     secret = world.a.store.keys()[0].secret
     plain = code.replace("-", "").encode()
     for _routes, _path, body in world.posted:
-        assert secret not in body and secret.hex().encode() not in body and plain not in body
+        assert secret not in body
+        assert secret.hex().encode() not in body
+        assert plain not in body
         assert b"sync0" not in body
-    assert secret.hex() not in caplog.text and code not in caplog.text
-    assert secret.hex() not in repr(world.a.heartbeat.membership) and repr(secret) not in repr(
-        world.a.heartbeat.membership
-    )
+    assert secret.hex() not in caplog.text
+    assert code not in caplog.text
+    assert secret.hex() not in repr(world.a.heartbeat.membership)
+    assert repr(secret) not in repr(world.a.heartbeat.membership)
 
 
 @pytest.mark.parametrize(
@@ -127,20 +143,23 @@ def test_a_typo_is_told_before_anything_is_sent(world: World, code: str, says: s
 def test_wrong_codes_change_nothing_and_keep_nobody_out_who_has_the_right_one(world: World) -> None:
     """Anybody on the guests' network can send them: a dead gateway must be replaceable all the same."""
     code = world.a.service.create(settings_of_one())["code"]
-    before, connection = state_of(world), world.a.store._engine.raw_connection().driver_connection
+    before = state_of(world)
+    connection = world.a.store.file._engine.raw_connection().driver_connection
     written = set()
     for _ in range(10):
         with pytest.raises(PairingFailed, match="does not accept"):
             world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
         written.add(connection.total_changes)
     assert state_of(world) == before
-    assert world.a.event_kinds().count("pairing_attempt") == 1 and len(written) == 1
+    assert world.a.event_kinds().count("pairing_attempt") == 1
+    assert len(written) == 1
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
 @pytest.mark.parametrize("at", [2, 3, 7])
 def test_whose_code_is_refused_because_of_a_restart_is_told_to_repeat_it(world: World, at: int) -> None:
-    code, messages = world.a.service.create(settings_of_one())["code"], iter(range(1, 100))
+    code = world.a.service.create(settings_of_one())["code"]
+    messages = iter(range(1, 100))
 
     def restart(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
         if next(messages) == at:
@@ -168,7 +187,7 @@ def test_an_expired_code_is_dead_and_forgotten(world: World, monkeypatch: pytest
     with pytest.raises(PairingFailed, match="no valid pairing code") as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "`flask cluster pairing-code`" in refused.value.remedy, "what the first gateway does not refuse"
-    world.a.service.periodic_jobs()["housekeeping"][1]()
+    world.a.jobs()["housekeeping"][1]()
     assert world.a.store.pairing() is None
 
 
@@ -224,7 +243,7 @@ def _other_network(world: World) -> None:
 
 
 def _same_name(world: World) -> None:
-    world.b.service._cluster.config = replace(world.b.config, node_name="a")
+    world.b.agent.cluster.config = replace(world.b.config, node_name="a")
 
 
 def _deaf(world: World) -> None:
@@ -263,7 +282,8 @@ def test_unreachable_web_app_refuses(world: World, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(checks, "reachable", lambda route, port: "refused" if route.remote.endswith(".2") else "")
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert keys_of(failed.value) == {"http_unreachable"} and "TCP port 80" in str(failed.value)
+    assert keys_of(failed.value) == {"http_unreachable"}
+    assert "TCP port 80" in str(failed.value)
     assert state_of(world) == before
 
 
@@ -289,9 +309,9 @@ def test_incompatible_protocol_refuses(world: World, monkeypatch: pytest.MonkeyP
 def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
     code = world.a.service.create({**settings_of_one(), "notify": [target]})["code"]
-    facts = world.b.service._cluster.facts
+    facts = world.b.agent.cluster.facts
     monkeypatch.setattr(
-        world.b.service._cluster, "facts", lambda ports: replace(facts(ports), protocol=5, protocol_least=1)
+        world.b.agent.cluster, "facts", lambda ports: replace(facts(ports), protocol=5, protocol_least=1)
     )
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
@@ -305,7 +325,8 @@ def test_full_disk_and_taken_port_refuse(world: World, monkeypatch: pytest.Monke
     with pytest.raises(ChecksFailed) as failed:
         world.a.service.create(settings_of_one())
     assert keys_of(failed.value) == {"disk_space"}
-    assert world.a.store.heads() is None and world.a.heartbeat.membership is None
+    assert world.a.store.revision_state() is None
+    assert world.a.heartbeat.membership is None
 
 
 def test_gateway_of_a_cluster_joins_no_other(world: World) -> None:
@@ -342,7 +363,8 @@ def test_kernel_that_refuses_on_the_joiner_leaves_a_cluster_of_one(world: World)
     world.b.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert world.b.store.heads() is None and not world.b.store.keys()
+    assert world.b.store.revision_state() is None
+    assert not world.b.store.keys()
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
 
 
@@ -362,7 +384,7 @@ def test_a_joiner_that_can_neither_follow_nor_forget_tries_again(world: World, m
             world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert len(world.a.service.settings()["settings"]["nodes"]) == 2
     world.b.heartbeat.refuse = ""
-    assert world.b.service.periodic_jobs()["finish joining"][1]() == "joined"
+    assert world.b.jobs()["finish joining"][1]() == "joined"
     assert world.b.store.keys() == world.a.store.keys()
 
 
@@ -370,7 +392,8 @@ def test_kernel_that_refuses_creation_leaves_nothing(world: World) -> None:
     world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.a.service.create(settings_of_one())
-    assert world.a.store.heads() is None and world.a.store.keys() == ()
+    assert world.a.store.revision_state() is None
+    assert world.a.store.keys() == ()
     assert world.a.heartbeat.applied[-1] is None
 
 
@@ -381,7 +404,10 @@ class Loser:
     """Loses the answer (or the request) of the n-th message to A, once or from then on."""
 
     def __init__(self, at: int, request: bool, for_good: bool) -> None:
-        self.at, self.request, self.for_good, self.seen = at, request, for_good, 0
+        self.at = at
+        self.request = request
+        self.for_good = for_good
+        self.seen = 0
 
     def __call__(self, to: str, path: str, deliver: Callable[[], bytes]) -> bytes:
         self.seen += 1
@@ -400,8 +426,8 @@ def test_one_lost_message_does_not_matter(world: World, at: int, request_lost: b
     code = world.a.service.create(settings_of_one())["code"]
     world.tap = Loser(at, request_lost, for_good=False)
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert world.a.store.heads().applied == world.b.store.heads().applied
-    assert world.a.store.heads().applied.number == 2
+    assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
+    assert world.a.store.revision_state().applied.number == 2
 
 
 @pytest.mark.parametrize("restart", ["", "AB"])
@@ -420,20 +446,20 @@ def test_connection_lost_for_good_ends_in_both_or_neither(
     world.tap = lambda _to, _path, deliver: deliver()
     finish(world)
     assert world.b.store.joining() is None
-    formed = world.b.store.heads() is not None
-    both = len(world.a.store.heads().applied.settings.nodes) == 2
+    formed = world.b.store.revision_state() is not None
+    both = len(world.a.store.revision_state().applied.settings.nodes) == 2
     assert formed == both
     if formed:
-        assert world.a.store.heads().applied == world.b.store.heads().applied
+        assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
         assert world.b.heartbeat.membership is not None
     else:
-        assert world.a.store.heads().prepared is None or world.a.store.heads().applied.number == 1
+        assert world.a.store.revision_state().prepared is None or world.a.store.revision_state().applied.number == 1
         code = world.a.service.pairing_code()["code"]
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
 def finish(world: World) -> str | None:
-    return world.b.service.periodic_jobs()["finish joining"][1]()
+    return world.b.jobs()["finish joining"][1]()
 
 
 def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> None:
@@ -444,8 +470,8 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
     assert [alarm["key"] for alarm in world.b.service.status()["alarms"]] == ["joining"]
     world.tap = lambda _to, _path, deliver: deliver()
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert world.a.store.heads().applied == world.b.store.heads().applied
-    assert world.a.store.heads().applied.number == 2
+    assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
+    assert world.a.store.revision_state().applied.number == 2
 
 
 def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> None:
@@ -458,7 +484,8 @@ def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> N
         world.b.service.leave()
     assert world.b.store.joining() is not None
     assert world.b.service.leave(force=True) == {"left": True, "peer_informed": False}
-    assert world.b.service.status()["alarms"] == [] and finish(world) == "nothing to finish"
+    assert world.b.service.status()["alarms"] == []
+    assert finish(world) == "nothing to finish"
     with pytest.raises(RequestRefused, match="not in a cluster"):
         world.b.service.leave(force=True)
 
@@ -473,7 +500,8 @@ def test_settings_that_cannot_work_are_refused_on_creation(world: World) -> None
     ):
         with pytest.raises(ChecksFailed):
             world.a.service.create(settings)
-    assert world.a.store.heads() is None and world.a.heartbeat.applied == []
+    assert world.a.store.revision_state() is None
+    assert world.a.heartbeat.applied == []
 
 
 def test_two_creations_at_once_make_one_cluster(world: World) -> None:

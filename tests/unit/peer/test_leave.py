@@ -11,10 +11,13 @@ from tests.unit.gateways import ENDS_OF_B, Stop, World, deliver, full_disk, hold
 def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) -> None:
     key = world.a.store.keys()[0]
     assert world.b.service.leave() == {"left": True, "peer_informed": True}
-    assert world.b.heartbeat.membership is None and not world.b.service.settings()["formed"]
+    assert world.b.heartbeat.membership is None
+    assert not world.b.service.settings()["formed"]
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
-    assert world.a.store.keys()[0].secret != key.secret and world.a.heartbeat.role == "active"
-    assert not world.a.service.settings()["pending"] and deliver(world.a) == "no other gateway"
+    assert world.a.store.keys()[0].secret != key.secret
+    assert world.a.heartbeat.role == "active"
+    assert not world.a.service.settings()["pending"]
+    assert deliver(world.a) == "no other gateway"
     code = world.a.service.pairing_code()["code"]
     ends = {
         "sync": {"port": "sync0", "address": "10.9.0.2/24"},
@@ -49,10 +52,12 @@ def test_an_active_that_cannot_hand_over_stays_unless_forced(world: World) -> No
 
 @pytest.mark.parametrize("name", ["A", "B"])
 def test_a_leave_that_cannot_be_written_leaves_a_member(world: World, name: str) -> None:
-    gateway, other = world.gateways[name], world.gateways["B" if name == "A" else "A"]
+    gateway = world.gateways[name]
+    other = world.gateways["B" if name == "A" else "A"]
     with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):
         gateway.service.leave()
-    assert hold_s(gateway) == hold_s(other) == 3 and gateway.store.keys() == other.store.keys()
+    assert hold_s(gateway) == hold_s(other) == 3
+    assert gateway.store.keys() == other.store.keys()
     assert (gateway.heartbeat.role, other.heartbeat.role) == ("passive", "active"), (
         "an active one has handed over first"
     )
@@ -70,9 +75,11 @@ def test_a_gateway_that_dies_while_it_leaves_is_a_member_or_none(world: World, a
     world.tap = lambda _to, _path, deliver: deliver()
     world.restart("B")
     if at == 1:
-        assert hold_s(world.b) == 3 and world.b.store.keys() == world.a.store.keys()
+        assert hold_s(world.b) == 3
+        assert world.b.store.keys() == world.a.store.keys()
         return
-    assert not world.b.service.settings()["formed"] and not world.b.store.keys()
+    assert not world.b.service.settings()["formed"]
+    assert not world.b.store.keys()
     code = world.a.service.pairing_code() if delivered else world.a.service.replace()
     world.b.service.join("10.9.0.1", code["code"], ENDS_OF_B)
     assert hold_s(world.b) == 3
@@ -80,8 +87,8 @@ def test_a_gateway_that_dies_while_it_leaves_is_a_member_or_none(world: World, a
 
 def test_who_has_left_is_a_stranger(world: World) -> None:
     old_keys = world.b.store.keys()
-    heads = world.b.store.heads()
+    revision_state = world.b.store.revision_state()
     world.b.service.leave()
-    world.b.store.save_heads(heads, old_keys)  # a backup of its disk, put back
+    world.b.store.save_revision_state(revision_state, old_keys)  # a backup of its disk, put back
     with pytest.raises(PeerUnavailable):
         world.b.service.peer_ports()

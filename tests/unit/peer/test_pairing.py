@@ -12,7 +12,9 @@ from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.pairing import Joiner, Offerer, code_hash, new_code
 
-A, B, C = "aa" * 16, "bb" * 16, "cc" * 16
+A = "aa" * 16
+B = "bb" * 16
+C = "cc" * 16
 SECRET = b"s" * 32
 
 
@@ -46,7 +48,8 @@ def test_handler_learns_who_joins() -> None:
 
 
 def test_repeated_bytes_get_the_same_answer_and_are_carried_out_once() -> None:
-    side, calls = offerer(), []
+    side = offerer()
+    calls = []
 
     def count(joiner: str, payload: bytes) -> bytes:
         calls.append(payload)
@@ -73,14 +76,16 @@ def test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code() -> No
         with pytest.raises(PairingFailed, match="does not accept"):
             joiner.on_answer(answer)
     assert told == [True]
-    assert len(answers) == 1 and len(answers.pop()) == 7
+    assert len(answers) == 1
+    assert len(answers.pop()) == 7
     assert rightful.on_answer(side.receive(rightful.request(b"x"), 0, echo)) == b"answer to x"
 
 
 def test_an_expired_code_is_dead() -> None:
     side = offerer()
     joiner = proven(side)
-    assert side.alive(99.9) and not side.alive(100.0)
+    assert side.alive(99.9)
+    assert not side.alive(100.0)
     with pytest.raises(PairingFailed, match="no valid pairing code"):
         joiner.on_answer(side.receive(joiner.request(b"x"), 100.0, echo))
 
@@ -106,7 +111,8 @@ def test_the_joiner_finds_out_an_impostor() -> None:
 
 
 def test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere() -> None:
-    side, middle = offerer(), Offerer(A, b"0" * 32, 100.0)
+    side = offerer()
+    middle = Offerer(A, b"0" * 32, 100.0)
     joiner = Joiner(B, SECRET)
     joiner.on_offer(middle.receive(joiner.hello(), 0, echo))
     with pytest.raises(PairingFailed):

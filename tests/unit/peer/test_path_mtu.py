@@ -36,8 +36,8 @@ def alarms(gateway: Gateway) -> dict[str, str]:
 
 def measured(world: World) -> tuple[list[str], str]:
     """Let A measure; return its alarms and the link that it prefers."""
-    world.a.service.periodic_jobs()[path_mtu.JOB][1]()
-    return list(alarms(world.a)), world.a.service._cluster.best_first(("sync", "backup"), [])[0]
+    world.a.jobs()[path_mtu.JOB][1]()
+    return list(alarms(world.a)), world.a.agent.cluster.best_first(("sync", "backup"), [])[0]
 
 
 def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: World, arriving: Arriving) -> None:
@@ -45,8 +45,10 @@ def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: Wor
     assert "From B to A, packets of 1500 bytes arrive, but packets of 9000 bytes do not." in alarms(world.b)["mtu_sync"]
     world.cut = True
     assert measured(world) == (["mtu_sync"], "backup"), "conntrackd is not restarted when the other one dies"
-    world.cut, arriving["sync0"] = False, cycle([9000])
-    assert measured(world) == ([], "sync") and not alarms(world.b)
+    world.cut = False
+    arriving["sync0"] = cycle([9000])
+    assert measured(world) == ([], "sync")
+    assert not alarms(world.b)
 
 
 def test_a_black_hole_is_better_than_a_cut_cable(world: World, arriving: Arriving) -> None:
@@ -62,7 +64,7 @@ def test_lost_packets_are_no_black_hole(world: World, arriving: Arriving, rounds
 
 def test_an_older_partner_is_not_judged(world: World, arriving: Arriving) -> None:
     measured(world)
-    del world.b.service._rpc._handlers["probe_mtu"]
+    del world.b.agent.rpc._handlers["probe_mtu"]
     assert measured(world) == ([], "sync")
 
 
@@ -81,11 +83,13 @@ def test_a_lost_answer_is_given_again_over_another_link_only(world: World) -> No
 
 
 def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    role, snapshot = "unknown", FakeHeartbeat.snapshot
+    role = "unknown"
+    snapshot = FakeHeartbeat.snapshot
 
     def heard(heartbeat: FakeHeartbeat) -> dict[str, Any]:
         seen = snapshot(heartbeat)
-        assert heartbeat.other and heartbeat.other.membership
+        assert heartbeat.other
+        assert heartbeat.other.membership
         seen["peer"] |= {"role": role, "revision": heartbeat.other.membership.revision}
         return seen
 
@@ -98,7 +102,8 @@ def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pyt
     role = "passive"
     assert alarmed() == [], "not at the first attempt"
     monkeypatch.setattr(sync, "UNDELIVERED_S", 0)
-    assert alarmed() == ["A", "B"] and not world.a.service.status()["readiness"]["ready"]
+    assert alarmed() == ["A", "B"]
+    assert not world.a.service.status()["readiness"]["ready"]
     with pytest.raises(RequestRefused, match="revision 3 have not reached B"):
         world.a.service.failover()
     role = "unknown"

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.envelope import open_answer
 from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Role, Term
 from flask_hsmx_cluster.errors import ClusterError, PairingFailed, Replaced, RequestRefused
 from flask_hsmx_cluster.heartbeat import topology
 from flask_hsmx_cluster.heartbeat.datagram import EVICTION_INTERVAL_S, EvictionNotice
 from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.peer.invitation import Creator
-from flask_hsmx_cluster.peer.rpc import open_answer
 from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
 
 pytestmark = pytest.mark.slow
@@ -38,11 +38,14 @@ def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
     dead(world)
     before = world.a.store.keys()
     answer = world.a.service.replace()
-    assert answer["replaced"] == "B" and answer["code"] and answer["expires_in_s"] > 0
+    assert answer["replaced"] == "B"
+    assert answer["code"]
+    assert answer["expires_in_s"] > 0
     settings = world.a.service.settings()["settings"]
     assert [node["name"] for node in settings["nodes"]] == ["A"]
     assert [vip["address"] for vip in settings["virtual_ips"]] == [f"{LAN_ADDRESS}/24"]
-    assert world.a.heartbeat.role == "active" and "replaced" in world.a.event_kinds()
+    assert world.a.heartbeat.role == "active"
+    assert "replaced" in world.a.event_kinds()
     assert not set(before) & set(world.a.store.keys())
     assert world.a.store.peer() is None
 
@@ -58,7 +61,8 @@ def test_who_leaves_a_dead_one_or_wants_a_code_is_led_to_replacing_it(world: Wor
 
 def test_the_new_one_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
     dead(world)
-    heads, keys = world.b.store.heads(), world.b.store.keys()
+    revision_state = world.b.store.revision_state()
+    keys = world.b.store.keys()
     code = world.a.service.replace()["code"]
     world.cut = False
     with pytest.raises(Replaced):
@@ -68,7 +72,7 @@ def test_the_new_one_joins_with_the_code_and_the_dead_one_stays_out(world: World
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A", "B"]
     world.b.store.forget_cluster()
-    world.b.store.save_heads(heads, keys)  # a backup of the dead one's disk, put back
+    world.b.store.save_revision_state(revision_state, keys)  # a backup of the dead one's disk, put back
     with pytest.raises(Replaced):
         world.b.service.peer_ports()
 
@@ -97,7 +101,8 @@ def test_refused_while_it_is_heard(world: World) -> None:
 
 def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
     world.cut = True  # the cables are cut, the other one serves
-    world.a.heartbeat.role, world.b.heartbeat.role = "passive", "active"
+    world.a.heartbeat.role = "passive"
+    world.b.heartbeat.role = "active"
     with pytest.raises(RequestRefused, match=f"another machine answers at {LAN_ADDRESS}"):
         world.a.service.replace()
     assert world.a.store.peer() is not None
@@ -115,14 +120,15 @@ def test_if_the_kernel_refuses_nothing_is_forgotten(world: World) -> None:
     world.a.heartbeat.refuse = "The kernel says no."
     with pytest.raises(Exception, match="kernel"):
         world.a.service.replace()
-    assert world.a.store.keys() == keys and len(world.a.service.settings()["settings"]["nodes"]) == 2
+    assert world.a.store.keys() == keys
+    assert len(world.a.service.settings()["settings"]["nodes"]) == 2
 
 
 # -- the dead one is switched on again ----------------------------------------------------------------------------
 
 
 def job(gateway: Gateway, name: str = "deliver settings") -> str | None:
-    return gateway.service.periodic_jobs()[name][1]()
+    return gateway.jobs()[name][1]()
 
 
 def alarms(gateway: Gateway) -> list[str]:
@@ -135,7 +141,8 @@ def replaced(world: World) -> World:
     code = world.a.service.replace()["code"]
     world.cut = False
     c = world.start("C")
-    world.a.heartbeat.other, c.heartbeat.other = c.heartbeat, world.a.heartbeat
+    world.a.heartbeat.other = c.heartbeat
+    c.heartbeat.other = world.a.heartbeat
     c.service.join("10.9.0.1", code, ENDS_OF_C)
     world.b.heartbeat.role = "passive"
     return world
@@ -145,23 +152,30 @@ def replaced(world: World) -> World:
 def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str) -> None:
     dead(world)
     code = world.a.service.replace()["code"]
-    world.cut, world.b.heartbeat.role = False, role
+    world.cut = False
+    world.b.heartbeat.role = role
     assert "replaced" in str(job(world.b))
     for _ in range(2):
-        assert world.b.heartbeat.membership is None and world.b.heartbeat.role == "standalone"
-        assert "replaced" in str(job(world.b, "put settings in force")) and "replaced" in str(job(world.b))
-        assert world.b.heartbeat.membership is None and alarms(world.b) == ["replaced"]
+        assert world.b.heartbeat.membership is None
+        assert world.b.heartbeat.role == "standalone"
+        assert "replaced" in str(job(world.b, "put settings in force"))
+        assert "replaced" in str(job(world.b))
+        assert world.b.heartbeat.membership is None
+        assert alarms(world.b) == ["replaced"]
         found = world.b.service.status()
-        assert found["node"]["phase"] == "out_of_force" and "was replaced" in found["node"]["why"]
+        assert found["node"]["phase"] == "out_of_force"
+        assert "was replaced" in found["node"]["why"]
         assert world.b.event_kinds().count("was_replaced") == 1
         world.cut = True
         world.b.heartbeat.role = "standalone"
         world.restart("B")  # it remembers, and need not ask
-    assert world.a.heartbeat.role == "active" and alarms(world.a) == []
+    assert world.a.heartbeat.role == "active"
+    assert alarms(world.a) == []
     assert world.b.service.leave()["left"], "there is nobody to be told"
     world.cut = False
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert alarms(world.b) == [] and world.b.heartbeat.role == "passive"
+    assert alarms(world.b) == []
+    assert world.b.heartbeat.role == "passive"
 
 
 def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: World) -> None:
@@ -171,16 +185,19 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
     for member in (world.a, c):
         told = dismissal_of(member)
         answer = told.answer(heartbeat, "lan0", 100.0)
-        assert answer and dismissal_of(world.b).heard(answer, RUN)
+        assert answer
+        assert dismissal_of(world.b).heard(answer, RUN)
         assert not told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
-        assert told.answer(heartbeat, "sync", 100.0) and told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
+        assert told.answer(heartbeat, "sync", 100.0)
+        assert told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
         assert not dismissal_of(world.b).heard(answer, b"later on"), "a recording, after a restart"
         assert not any(dismissal_of(one).heard(answer, RUN) for one in (world.a, c)), "their key is newer"
         assert not any(dismissal_of(world.b).heard(one, RUN) for one in damaged(answer))
     assert not any(dismissal_of(c).answer(one, "lan0", 200.0) for one in damaged(heartbeat))
-    world.b.service.step_aside()
-    world.b.service.step_aside()
-    assert world.b.heartbeat.role == "standalone" and alarms(world.b) == ["replaced"]
+    world.b.agent.cluster.withdraw()
+    world.b.agent.cluster.withdraw()
+    assert world.b.heartbeat.role == "standalone"
+    assert alarms(world.b) == ["replaced"]
     assert world.b.event_kinds().count("was_replaced") == 1
 
 
@@ -192,16 +209,20 @@ def test_members_do_not_dismiss_each_other(world: World) -> None:
 
 def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
     """The survivor's disk was put back to before the replacement: one of the two has to serve."""
-    heads, keys = world.a.store.heads(), world.a.store.keys()
-    assert heads is not None
+    revision_state = world.a.store.revision_state()
+    keys = world.a.store.keys()
+    assert revision_state is not None
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.heartbeat.role = False, "passive"
-    world.b.service.step_aside()
+    world.cut = False
+    world.b.heartbeat.role = "passive"
+    world.b.agent.cluster.withdraw()
     world.a.store.forget_cluster()
-    world.a.store.save_heads(heads, keys)
+    world.a.store.save_revision_state(revision_state, keys)
     world.restart("A").heartbeat.role = "active"
-    assert "absent" in str(job(world.a)) and world.a.heartbeat.role == "active" and "replaced" not in alarms(world.a)
+    assert "absent" in str(job(world.a))
+    assert world.a.heartbeat.role == "active"
+    assert "replaced" not in alarms(world.a)
 
 
 def membership_of(gateway: Gateway) -> Membership:
@@ -238,31 +259,38 @@ def test_a_retired_key_carries_nothing_out_and_is_told_nothing_else(
         return json.dumps(answers[-1]).encode()
 
     monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", opened)
-    before, requests = world.a.store.heads(), list(world.a.heartbeat.requests)
+    before = world.a.store.revision_state()
+    requests = list(world.a.heartbeat.requests)
     for address in ("10.9.0.2", "192.0.2.9"):
         world.tap = lambda _to, _path, _deliver, address=address: world.answer_from(address)
         for ask in (world.b.service.failover, world.b.service.peer_ports):
             with pytest.raises(Replaced, match="was replaced"):
                 ask()
     assert answers == [{"ok": False, "error": Replaced().as_dict()}] * 4
-    assert world.a.store.heads() == before and world.a.heartbeat.requests == requests and world.a.store.peer() is None
+    assert world.a.store.revision_state() == before
+    assert world.a.heartbeat.requests == requests
+    assert world.a.store.peer() is None
 
 
 def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> None:
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.heartbeat.role = False, "active"
-    assert world.b.service.leave()["left"] and world.b.heartbeat.role == "standalone"
+    world.cut = False
+    world.b.heartbeat.role = "active"
+    assert world.b.service.leave()["left"]
+    assert world.b.heartbeat.role == "standalone"
     assert not world.b.heartbeat.requests, "there is nobody to hand over to"
 
 
 def test_a_full_disk_keeps_no_replaced_gateway_in_force(world: World) -> None:
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.heartbeat.role = False, "active"
+    world.cut = False
+    world.b.heartbeat.role = "active"
     with full_disk(world.b.store):
         job(world.b)
-        assert world.b.heartbeat.role == "standalone" and alarms(world.b) == ["replaced"]
+        assert world.b.heartbeat.role == "standalone"
+        assert alarms(world.b) == ["replaced"]
 
 
 def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
@@ -285,7 +313,9 @@ def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch
 
     monkeypatch.setattr(Creator, "_propose", earlier)
     c = replaced(world).gateways["C"]
-    assert c.heartbeat.role == "passive" and c.store.keys() == world.a.store.keys() and not c.store.retired_keys()
+    assert c.heartbeat.role == "passive"
+    assert c.store.keys() == world.a.store.keys()
+    assert not c.store.retired_keys()
 
 
 def test_no_key_has_the_number_of_a_retired_one(world: World) -> None:

@@ -12,12 +12,12 @@ import pytest
 
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.pppoe import config
 from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.revisions import RevisionState
 from flask_hsmx_cluster.settings.rules import masked
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD, PORTS, A
@@ -94,7 +94,8 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 def test_no_password_is_in_what_people_see() -> None:
     shown = masked(to_dict(FULL))
     assert [row["password"] for row in shown["pppoe"]] == ["", ""]
-    assert SECRET not in repr(FULL) and SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
+    assert SECRET not in repr(FULL)
+    assert SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
     assert any("hotel@provider.example" in text for text in differences.lines(shown).values())
 
 
@@ -108,11 +109,11 @@ def test_an_empty_password_stands_for_the_stored_one() -> None:
 def test_the_store_keeps_them_for_its_own_user_only(tmp_path: Path) -> None:
     path = tmp_path / "node.db"
     store = NodeStore(path)
-    heads = Heads(revisions.draft(None, FULL, A, "A", "now", KEY))
-    store.save_heads(heads, [KEY])
+    revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
+    store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(path)
-    assert store.heads() == heads
+    assert store.revision_state() == revision_state
     store.close()
     for file in tmp_path.iterdir():
         assert stat.S_IMODE(file.stat().st_mode) == 0o600, file
@@ -127,16 +128,17 @@ def with_line(world: World, **changes: Any) -> tuple[dict[str, Any], int]:
 
 
 def stored(world: World) -> Settings:
-    heads = world.b.store.heads()
-    assert heads is not None
-    return heads.applied.settings
+    revision_state = world.b.store.revision_state()
+    assert revision_state is not None
+    return revision_state.applied.settings
 
 
 def test_both_gateways_keep_the_password_and_neither_tells_it(world: World) -> None:
     assert world.a.service.propose(*with_line(world))["delivered"]
     assert stored(world).pppoe == (LINE,)
     told = [world.b.service.settings(), world.b.service.status(), world.b.service.events(), world.b.service.preflight()]
-    assert json.dumps(SECRET)[1:-1] not in json.dumps(told) and "geim" not in json.dumps(told)
+    assert json.dumps(SECRET)[1:-1] not in json.dumps(told)
+    assert "geim" not in json.dumps(told)
     settings, revision = with_line(world, password="", mtu=1400)
     assert world.a.service.propose(settings, revision)["delivered"]
     assert stored(world).pppoe == (replace(LINE, mtu=1400),)

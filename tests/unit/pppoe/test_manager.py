@@ -12,7 +12,8 @@ from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.pppoe import manager
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 
-MAC, OTHER = "02:00:00:00:00:0a", "02:aa:bb:cc:dd:ee"
+MAC = "02:00:00:00:00:0a"
+OTHER = "02:aa:bb:cc:dd:ee"
 SESSION = {"name": "fibre", "session": 7, "concentrator_mac": OTHER, "mac": MAC}
 
 
@@ -26,7 +27,8 @@ class Surroundings:
         self.wishes: list[dict[str, Any]] = []
         self.handlers: dict[str, Any] = {}
         self.peer_sessions: list[dict[str, Any]] = []
-        self.active, self.absent = True, False
+        self.active = True
+        self.absent = False
         self.roles_asked = 0
         self.store = self
         self.config = SimpleNamespace(pppd="sh")
@@ -34,7 +36,7 @@ class Surroundings:
         self.reply: dict[str, Any] | Exception = {}
         self.workers_sessions: list[dict[str, Any]] = []
 
-    def heads(self) -> SimpleNamespace:
+    def revision_state(self) -> SimpleNamespace:
         return SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(pppoe=self.connections)))
 
     def set_up(self) -> None:
@@ -47,9 +49,9 @@ class Surroundings:
         self.roles_asked += 1  # the heartbeat loop is woken up for it
         return "active" if self.active else "passive"
 
-    def require_heads(self) -> None: ...
+    def require_revision_state(self) -> None: ...
 
-    def has_peer(self, _heads: object) -> bool:
+    def has_peer(self, _revision_state: object) -> bool:
         return True
 
     def handle(self, verb: str, handler: Any) -> None:
@@ -106,7 +108,8 @@ def test_without_connections_the_heartbeat_is_not_asked(side: PPPoEManager, arou
     assert not around.roles_asked
     around.rows = [row("up")]
     side.look()
-    around.active, around.rows = False, [row("down")]
+    around.active = False
+    around.rows = [row("down")]
     side.look()
     asked = around.roles_asked
     side.look()
@@ -116,7 +119,8 @@ def test_without_connections_the_heartbeat_is_not_asked(side: PPPoEManager, arou
 def test_an_absent_one_is_not_asked_all_the_time_and_a_passive_tells_nothing(
     side: PPPoEManager, around: Surroundings
 ) -> None:
-    around.absent, around.rows = True, [row("up")]
+    around.absent = True
+    around.rows = [row("up")]
     for _ in range(3):
         side.look()
     assert len(around.asked) == 1

@@ -90,7 +90,8 @@ def test_nothing_is_dialled_before_the_role(make: Make, tmp_path: Path) -> None:
     one.before_active()
     one.after_passive()
     one.tick(0.0)
-    assert shown(one)["state"] == "down" and not dialled(tmp_path)
+    assert shown(one)["state"] == "down"
+    assert not dialled(tmp_path)
 
 
 def test_the_role_brings_it_up_and_its_end_ends_it(make: Make, tmp_path: Path, padts: list[Any]) -> None:
@@ -107,11 +108,13 @@ def test_the_role_brings_it_up_and_its_end_ends_it(make: Make, tmp_path: Path, p
 def test_the_other_gateway_is_given_time_to_end_its_session(make: Make, tmp_path: Path) -> None:
     one = make(UP + STAYS, bound_s=600.0)
     one.after_active()
-    assert shown(one)["state"] == "waiting" and "Waiting" in shown(one)["text"]
+    assert shown(one)["state"] == "waiting"
+    assert "Waiting" in shown(one)["text"]
     with pytest.raises(RequestRefused):  # an operator has patience, too
         one.command(name="nobody", connect=True)
     one.command(name="fibre", connect=True)
-    assert shown(one)["state"] == "waiting" and not dialled(tmp_path)
+    assert shown(one)["state"] == "waiting"
+    assert not dialled(tmp_path)
 
 
 def test_a_pppd_that_does_not_end_is_killed_and_the_provider_told(make: Make, padts: list[Any]) -> None:
@@ -120,7 +123,9 @@ def test_a_pppd_that_does_not_end_is_killed_and_the_provider_told(make: Make, pa
     until(lambda: is_up(one))
     one.before_passive()
     until(lambda: shown(one)["state"] == "down")
-    assert padts and padts[0][0] == "lo" and padts[0][2:] == ("02:aa:bb:cc:dd:ee", 7)
+    assert padts
+    assert padts[0][0] == "lo"
+    assert padts[0][2:] == ("02:aa:bb:cc:dd:ee", 7)
 
 
 def test_a_silent_agent_ends_it_at_once_from_any_thread(make: Make, padts: list[Any]) -> None:
@@ -145,7 +150,8 @@ def test_a_refused_password_is_said_and_not_tried_at_once_again(make: Make, tmp_
     become_active(one)
     until(lambda: shown(one)["state"] == "error")
     assert [(alarm["key"], alarm["severity"]) for alarm in one.status()["alarms"]] == [("pppoe_fibre", "critical")]
-    assert "refused the user name or password" in shown(one)["text"] and "secret" not in str(one.status())
+    assert "refused the user name or password" in shown(one)["text"]
+    assert "secret" not in str(one.status())
     one.tick(0.0)
     assert dialled(tmp_path) == 1
 
@@ -182,7 +188,8 @@ def test_a_change_touches_only_the_connection_that_changed(make: Make, tmp_path:
     setup = {"program": str(tmp_path / "fake-pppd"), "directory": str(tmp_path / "pppoe"), "bound_s": 0.0}
     one.configure({**setup, "connections": [ROW, {**spare, "enabled": True}]})
     until(lambda: shown(one, "spare")["state"] == "up")
-    assert is_up(one) and dialled(tmp_path) == 2
+    assert is_up(one)
+    assert dialled(tmp_path) == 2
     one.configure({**setup, "connections": [{**ROW, "mtu": 1400}, {**spare, "enabled": True}]})
     until(lambda: dialled(tmp_path) == 3 and is_up(one))
     one.configure({})

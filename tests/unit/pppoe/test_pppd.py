@@ -84,7 +84,8 @@ def test_pppd_itself_reads_the_same_word(text: str) -> None:
         text=True,
     )
     told = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
-    assert told and told[1] == "zz" + text
+    assert told
+    assert told[1] == "zz" + text
 
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
@@ -166,7 +167,8 @@ def test_its_log_is_understood() -> None:
     up = told("up")
     assert (up.stage, up.session, up.concentrator_mac) == ("up", 17, "02:aa:bb:cc:dd:ee")
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
-    assert told("refused").wrong_password and "refused" in told("refused").fault
+    assert told("refused").wrong_password
+    assert "refused" in told("refused").fault
     assert told("silent").fault == "No access concentrator answers on wan0."
     assert told("dead").fault == "The provider has stopped answering."
     assert told("no_kernel").fault == "This gateway's kernel has no PPP support."
@@ -174,7 +176,8 @@ def test_its_log_is_understood() -> None:
 
 def test_what_a_provider_says_is_shown_without_what_could_do_harm() -> None:
     hostile = told("hostile")
-    assert hostile.fault.isprintable() and (hostile.address, hostile.interface) == ("", "")
+    assert hostile.fault.isprintable()
+    assert (hostile.address, hostile.interface) == ("", "")
 
 
 #: Shell that finds the options file among pppd's arguments. Their order depends on the user.
@@ -247,10 +250,12 @@ def test_secrets_are_in_a_file_of_ours_alone_until_it_has_read_them(tmp_path: Pa
     run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
     run.start()
     finish(run)
-    assert (tmp_path / "mode").read_text() == "600\n" and 'password "geheim"' in (tmp_path / "seen").read_text()
+    assert (tmp_path / "mode").read_text() == "600\n"
+    assert 'password "geheim"' in (tmp_path / "seen").read_text()
     assert GOOD.password not in (tmp_path / "told").read_text()
     assert not list(tmp_path.glob("*.options"))
-    assert run.log.wrong_password and run.code == 19
+    assert run.log.wrong_password
+    assert run.code == 19
 
 
 def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_path: Path) -> None:
@@ -264,7 +269,8 @@ def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_p
     assert run.read()
     (tmp_path / "go").touch()
     finish(run)
-    assert "geheim" in (tmp_path / "seen").read_text() and not list(tmp_path.glob("*.options"))
+    assert "geheim" in (tmp_path / "seen").read_text()
+    assert not list(tmp_path.glob("*.options"))
 
 
 def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -279,7 +285,9 @@ def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, mon
 
     monkeypatch.setattr(pppd.os, "read", read)
     try:
-        assert run.read() and not run.log.fault and run.log.session == 29
+        assert run.read()
+        assert not run.log.fault
+        assert run.log.session == 29
     finally:
         monkeypatch.undo()
         run.log.session = 0
@@ -312,7 +320,8 @@ def test_no_pppd_is_said_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> Non
     run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
     run.start()  # setpriv is there, and says that pppd is not
     finish(run)
-    assert run.log.fault and not list(tmp_path.glob("*.options"))
+    assert run.log.fault
+    assert not list(tmp_path.glob("*.options"))
 
 
 def test_what_an_earlier_process_left_is_ended(tmp_path: Path) -> None:

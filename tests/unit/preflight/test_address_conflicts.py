@@ -22,7 +22,9 @@ class Wire:
     """A port on which some addresses answer: a pipe that can be waited for, and what lies in it."""
 
     def __init__(self, answers: dict[bytes, AddressClaim]) -> None:
-        self.answers, self.sent, self.waiting = answers, [], []
+        self.answers = answers
+        self.sent = []
+        self.waiting = []
         self._reader, self._writer = os.pipe()
 
     def fileno(self) -> int:
@@ -37,7 +39,8 @@ class Wire:
 
     def receive(self) -> list[Frame]:
         os.read(self._reader, 4096)
-        found, self.waiting = self.waiting, []
+        found = self.waiting
+        self.waiting = []
         return found
 
     def close(self) -> None:
@@ -54,7 +57,8 @@ def test_all_ports_at_once_and_each_address_once(monkeypatch: pytest.MonkeyPatch
     probes = {"lan0": [(f"10.0.0.{n}", f"ask {n}".encode()) for n in range(1, 5)], "lan1": [("10.0.0.8", b"ask 8")]}
     found = ask_for_many({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
     assert found == {("lan0", "10.0.0.2"): {GUEST}, ("lan1", "10.0.0.8"): {GUEST}}, "only what was asked for"
-    assert lan.sent == [b"ask 1", b"ask 2", b"ask 3", b"ask 4"] and wan.sent == [b"ask 8"]
+    assert lan.sent == [b"ask 1", b"ask 2", b"ask 3", b"ask 4"]
+    assert wan.sent == [b"ask 8"]
     lan.close()
     wan.close()
 
@@ -76,8 +80,11 @@ def test_of_many_on_a_port_the_first_are_looked_for() -> None:
 
     new = [*aliases(address_conflicts.MAX_PROBED + 7), *aliases(3, "lan1")]
     (found,) = address_conflicts.check_shared(new, probe)  # type: ignore[arg-type]
-    assert asked == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}] and address_conflicts.unprobed(new) == 7
-    assert found.key == "address_in_use" and found.field == "aliases.0.address" and GUEST in found.text
+    assert asked == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}]
+    assert address_conflicts.unprobed(new) == 7
+    assert found.key == "address_in_use"
+    assert found.field == "aliases.0.address"
+    assert GUEST in found.text
 
 
 def test_a_port_that_cannot_be_probed_is_told_and_nothing_new_asks_for_nothing() -> None:
@@ -89,7 +96,8 @@ def test_a_port_that_cannot_be_probed_is_told_and_nothing_new_asks_for_nothing()
 
 
 def test_only_what_is_new_is_looked_for_when_settings_are_saved(world: World) -> None:
-    service, heartbeat = world.a.service, world.a.heartbeat
+    service = world.a.service
+    heartbeat = world.a.heartbeat
 
     def save(*addresses: str) -> dict[str, object]:
         held = service.settings()
@@ -102,4 +110,5 @@ def test_only_what_is_new_is_looked_for_when_settings_are_saved(world: World) ->
         save("10.0.0.7/32", "10.0.0.8/32")
     assert [(one.key, one.field) for one in failed.value.findings] == [("address_in_use", "aliases.1.address")]
     save("10.0.0.7/32", "10.0.0.9/32")  # the other gateway answers for what moves
-    assert heartbeat.probed[0] == {"lan0": ["10.0.0.7"]} and heartbeat.probed[-1] == {"lan0": ["10.0.0.9"]}
+    assert heartbeat.probed[0] == {"lan0": ["10.0.0.7"]}
+    assert heartbeat.probed[-1] == {"lan0": ["10.0.0.9"]}

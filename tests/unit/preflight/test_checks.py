@@ -23,7 +23,8 @@ from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, Vir
 from tests.unit.gateways import port
 from tests.waiting import within
 
-A, B = "aa" * 16, "bb" * 16
+A = "aa" * 16
+B = "bb" * 16
 MAC = "02:00:00:00:00:01"
 VIP = VirtualIP(ip_interface("10.0.0.100/24"), "lan0")
 SETTINGS = Settings(
@@ -41,7 +42,8 @@ FACTS_B = replace(FACTS_A, node_id=B, name="B")
 
 def one(findings: Iterator[Finding]) -> Finding:
     (found,) = findings
-    assert found.text and found.remedy
+    assert found.text
+    assert found.remedy
     return found
 
 
@@ -77,9 +79,13 @@ def test_two_systems_from_one_image() -> None:
     nothing(check_image(FACTS_B, FACTS_A))
     nothing(check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")))
     same = one(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
-    assert same.key == "machine_id_same" and not same.blocking and "Let B leave" in same.remedy
+    assert same.key == "machine_id_same"
+    assert not same.blocking
+    assert "Let B leave" in same.remedy
     same = one(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
-    assert same.key == "host_key_same" and not same.blocking and "Run on B" in same.remedy
+    assert same.key == "host_key_same"
+    assert not same.blocking
+    assert "Run on B" in same.remedy
 
 
 def test_facts_of_a_gateway_that_does_not_tell_of_its_image() -> None:
@@ -124,14 +130,17 @@ def test_versions() -> None:
     assert one(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
     nothing(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
     differs = one(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
-    assert differs.key == "firmware_differs" and not differs.blocking
+    assert differs.key == "firmware_differs"
+    assert not differs.blocking
     assert one(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key == "heartbeat_ports_differ"
 
 
 def test_clock_difference() -> None:
     nothing(checks.check_clock(1004.0, FACTS_B))
     ahead = one(checks.check_clock(900.0, FACTS_B))
-    assert ahead.key == "clock_difference" and "100 s ahead" in ahead.text and not ahead.blocking
+    assert ahead.key == "clock_difference"
+    assert "100 s ahead" in ahead.text
+    assert not ahead.blocking
     assert "behind" in one(checks.check_clock(1100.0, FACTS_B)).text
 
 
@@ -139,7 +148,8 @@ def test_port_names_differ() -> None:
     nothing(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
     other = replace(FACTS_B, ports=(port("eth0", ""),))
     found = one(checks.check_port_names(SETTINGS, FACTS_A, other))
-    assert found.key == "port_names_differ" and "eth0" in found.text
+    assert found.key == "port_names_differ"
+    assert "eth0" in found.text
     assert "port_missing" not in {
         finding.key
         for finding in checks.check_settings(SETTINGS, FACTS_A, other)
@@ -162,7 +172,9 @@ def test_http_unreachable() -> None:
         peer = replace(FACTS_B, http_port=listener.getsockname()[1])
         routes = {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("127.0.0.1", "127.0.0.3")}
         found = one(checks.check_http(routes, peer))
-    assert found.key == "http_unreachable" and found.field == f"links.backup.{B}.address" and "refused" in found.text
+    assert found.key == "http_unreachable"
+    assert found.field == f"links.backup.{B}.address"
+    assert "refused" in found.text
 
 
 def test_heartbeats_are_judged_by_direction() -> None:
@@ -180,14 +192,16 @@ def _free_port() -> int:
 
 
 def test_echo_windows_hear_each_other_over_real_sockets() -> None:
-    number, token = _free_port(), b"t" * 32
+    number = _free_port()
+    token = b"t" * 32
     a = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, token)
     b = EchoWindow({"sync": PeerRoute("127.0.0.2", "127.0.0.1")}, number, token)
     a.open()
     b.open()
     a.start(0.4)
     b.start(0.2)
-    assert b.result() == ["sync"] and a.result() == ["sync"]
+    assert b.result() == ["sync"]
+    assert a.result() == ["sync"]
 
 
 def test_echo_windows_hear_nobody_else() -> None:
@@ -220,7 +234,8 @@ def test_a_warning_leaves_a_check_passed() -> None:
     report = Report()
     report.add("clock", [Finding("clock_difference", "x", "y", blocking=False)])
     report.add("disk", [Finding("disk_space", "x", "y")])
-    assert report.checked == {"clock": True, "disk": False} and len(report.blocking) == 1
+    assert report.checked == {"clock": True, "disk": False}
+    assert len(report.blocking) == 1
     assert report.as_dict()["checked"][1] == {"key": "disk", "text": checks.CHECKS["disk"], "ok": False}
 
 
@@ -238,7 +253,9 @@ def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> Non
         facts = Facts.from_dict({**FACTS_A.to_dict(), **changes})
     except ValueError:
         return
-    assert len(facts.node_id) == 32 and 0 < facts.http_port < 65536 and len(facts.name) <= 128
+    assert len(facts.node_id) == 32
+    assert 0 < facts.http_port < 65536
+    assert len(facts.name) <= 128
 
 
 def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:

@@ -36,7 +36,9 @@ class Kernel:
 def test_a_name_of_any_bytes_can_be_told_and_is_none_of_the_settings(name: Any) -> None:
     [port] = read_ports(Kernel(name))  # type: ignore[arg-type]
     [told] = ports_from(json.loads(json.dumps([port.as_dict()]).encode()))
-    assert told["name"] == port.name and port.name.isprintable() and not PORT_NAME.fullmatch(port.name)
+    assert told["name"] == port.name
+    assert port.name.isprintable()
+    assert not PORT_NAME.fullmatch(port.name)
 
 
 @pytest.mark.parametrize("name", ["lan0", "lan0.100", "br-lan", "é", "<b>"])

@@ -25,15 +25,20 @@ class Stage:
     """
 
     def __init__(self, world: World, monkeypatch) -> None:
-        self.world, self.mute, self.go, self.now = world, set(), threading.Event(), None
+        self.world = world
+        self.mute = set()
+        self.go = threading.Event()
+        self.now = None
         self.go.set()
-        stage, look_at_services = self, run.Run._look_at_services
+        stage = self
+        look_at_services = run.Run._look_at_services
 
         class Prober:
             delay_s = None
 
             def __init__(self, wanted, token, active):
-                self._active, self._began = active, run.boot_time_s()
+                self._active = active
+                self._began = run.boot_time_s()
                 self._records = [replace(target.record, method="ping") for target in wanted]
 
             def stop(self): ...

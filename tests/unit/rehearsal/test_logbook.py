@@ -19,7 +19,9 @@ def test_two_copies_merge_alike_in_either_order():
     other = Book("c", None, 5, ("2026-06-02T04:00:00+00:00",), 1, (sheet(3), sheet(2)))
     merged = one.merged(other)
     assert merged == other.merged(one)
-    assert merged.window is None and len(merged.used) == 2 and merged.dismissed == 1
+    assert merged.window is None
+    assert len(merged.used) == 2
+    assert merged.dismissed == 1
     assert merged.sheets == (sheet(3), sheet(2), sheet(1))
 
 
@@ -40,7 +42,8 @@ def test_it_survives_a_restart_with_the_keys_of_its_sentences_but_not_a_new_clus
     book = Book("c", WINDOW, 1, sheets=(sheet(cause=Sentence("%(name)s is gone.", name="B")),))
     Logbook(tmp_path / "book", lambda: "c").add(book)
     found = Logbook(tmp_path / "book", lambda: "c").book
-    assert found == book and found.sheets[0].cause.key == "%(name)s is gone."
+    assert found == book
+    assert found.sheets[0].cause.key == "%(name)s is gone."
     assert Logbook(tmp_path / "book", lambda: "another").book == Book("another")
 
 

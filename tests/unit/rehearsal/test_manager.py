@@ -13,6 +13,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable, RequestRefu
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.rehearsal import manager, run
 from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
+from flask_hsmx_cluster.rehearsal.manager import RehearsalManager
 
 from ..gateways import ENDS_OF_B
 from .examples import sheet as example
@@ -63,7 +64,8 @@ def test_the_status_names_a_rehearsal_as_the_reason_of_its_move(stage, world, mo
 def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage):
     stage.go.clear()
     begun = stage.service("A").rehearsal_begin()
-    assert begun["moves"] == [] and stage.service("B").rehearsal_sheet(begun["id"])["result"] == "running"
+    assert begun["moves"] == []
+    assert stage.service("B").rehearsal_sheet(begun["id"])["result"] == "running"
 
 
 @pytest.mark.parametrize("name", ["B", pytest.param("A", marks=pytest.mark.thorough)])
@@ -81,7 +83,8 @@ def test_an_obstacle_on_either_gateway_refuses_it(stage, name, status, words):
     stage.change_status(name, **status)
     with pytest.raises(ChecksFailed, match=words):
         stage.service("A").rehearsal_begin()
-    assert stage.active() == "A" and stage.service("A")._rehearsals._logbook.book.sheets == ()
+    assert stage.active() == "A"
+    assert stage.service("A")._rehearsals._logbook.book.sheets == ()
 
 
 def test_a_second_one_is_refused_on_both_gateways(stage):
@@ -92,7 +95,7 @@ def test_a_second_one_is_refused_on_both_gateways(stage):
 
 
 def test_an_older_or_dead_gateway_refuses_it(stage, world):
-    del world.b.service._rpc._handlers["rehearsals"]
+    del world.b.agent.rpc._handlers["rehearsals"]
     with pytest.raises(ChecksFailed, match="version cannot rehearse"):
         world.a.service.rehearsal_begin()
     assert [found["key"] for found in world.a.service.rehearsal()["obstacles"]] == ["version"]
@@ -152,13 +155,16 @@ def test_the_data_has_to_be_equal(stage, table, equal):
     stage.service("A")._rehearsals._data = SimpleNamespace(shared=True, ask_passive=states.get)
     sheet = stage.rehearse()
     assert (sheet["data"]["equal"], sheet["data"]["rows"]) == (equal, 9)
-    assert sheet["result"] == ("passed" if equal else "failed") and stage.active() == "A"
+    assert sheet["result"] == ("passed" if equal else "failed")
+    assert stage.active() == "A"
 
 
 def test_it_can_be_stopped_from_the_other_gateway(stage):
     stage.begin_and_hold()
     stage.service("B").rehearsal_stop()
-    assert stage.ended("B")["result"] == "stopped" and stage.active() == "A" and not stage.alarms("A")
+    assert stage.ended("B")["result"] == "stopped"
+    assert stage.active() == "A"
+    assert not stage.alarms("A")
     with pytest.raises(RequestRefused, match="No rehearsal"):
         stage.service("B").rehearsal_stop()
 
@@ -175,7 +181,8 @@ def test_the_way_back_cannot_be_stopped(stage, monkeypatch):
     there.hand_over = refuse_once
     monkeypatch.setattr(run, "RETURN_S", 60.0)
     stage.mute.add("B")
-    assert stage.rehearse()["result"] == "failed" and stage.active() == "A"
+    assert stage.rehearse()["result"] == "failed"
+    assert stage.active() == "A"
 
 
 def test_a_gateway_that_leaves_meanwhile_keeps_no_alarm(stage):
@@ -187,9 +194,11 @@ def test_a_gateway_that_leaves_meanwhile_keeps_no_alarm(stage):
 
 def test_it_fails_if_the_other_gateway_dies(stage, world):
     stage.begin_and_hold()
-    world.cut, world.a.heartbeat.role = True, "active"
+    world.cut = True
+    world.a.heartbeat.role = "active"
     sheet = stage.ended()
-    assert (sheet["result"], sheet["active"]) == ("failed", "A") and "did not answer" in sheet["cause"]
+    assert (sheet["result"], sheet["active"]) == ("failed", "A")
+    assert "did not answer" in sheet["cause"]
     world.cut = False
     world.restart("B")
     stage.tend("B")
@@ -199,11 +208,12 @@ def test_it_fails_if_the_other_gateway_dies(stage, world):
 def test_it_fails_if_the_role_moves_for_another_reason(stage):
     stage.begin_and_hold()
     stage.service("B").failover()
-    assert stage.ended()["cause"] == "B lost the active role during the rehearsal." and stage.active() == "A"
+    assert stage.ended()["cause"] == "B lost the active role during the rehearsal."
+    assert stage.active() == "A"
 
 
 def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world, monkeypatch):
-    monkeypatch.setattr(world.a.service._rehearsals, "_conduct", lambda run: None)
+    monkeypatch.setattr(world.a.agent.get(RehearsalManager), "_conduct", lambda run: None)
     world.a.service.rehearsal_begin()
     world.a.service.failover()
     world.restart("A")
@@ -216,7 +226,8 @@ def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, mon
     stage.begin_and_hold()
     world.cut = True
     monkeypatch.setattr(manager, "ABANDONED_S", 1e6)
-    assert stage.tend("B") == "a rehearsal is under way" and not stage.alarms("B")
+    assert stage.tend("B") == "a rehearsal is under way"
+    assert not stage.alarms("B")
     monkeypatch.setattr(manager, "ABANDONED_S", 0.0)
     stage.tend("B")
     assert stage.alarms("B") == ["Rehearsal 1 failed. A stopped answering during the rehearsal."]
@@ -233,7 +244,7 @@ def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, mon
 )
 def test_a_malformed_logbook_is_refused(world, message):
     with pytest.raises(PeerUnavailable, match="cannot be read"):
-        world.a.service._rpc.ask("rehearsals", **message)
+        world.a.agent.rpc.ask("rehearsals", **message)
 
 
 # -- the weekly window ----------------------------------------------------------------------------------------------
@@ -258,7 +269,8 @@ def test_a_window_is_used_once_across_failovers_restarts_and_clock_steps(weekly,
     weekly.now = OPEN.replace(hour=3)
     assert count(weekly) == 0
     weekly.now = OPEN
-    assert count(weekly) == 1 and weekly.active() == "B"
+    assert count(weekly) == 1
+    assert weekly.active() == "B"
     assert {key: weekly.ended()[key] for key in ("weekly", "by")} == {"weekly": True, "by": "anna"}
     world.restart("B").heartbeat.role = "active"
     assert count(weekly) == 1
@@ -273,37 +285,42 @@ def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
     assert count(weekly) == 0
     weekly.now = OPEN.replace(minute=56)
     assert count(weekly) == count(weekly) == 1
-    assert "did not begin" in weekly.alarms("B")[0] and weekly.active() == "A"
+    assert "did not begin" in weekly.alarms("B")[0]
+    assert weekly.active() == "A"
 
 
 def test_a_window_does_not_open_by_one_gateways_wrong_clock(weekly, monkeypatch):
     other = weekly.service("B")._rehearsals
     message = other._message
     monkeypatch.setattr(other, "_message", lambda book: {**message(book), "wall_s": 0})
-    assert "clocks differ" in weekly.tend("A") and weekly.active() == "A"
+    assert "clocks differ" in weekly.tend("A")
+    assert weekly.active() == "A"
 
 
 def test_a_withdrawal_that_the_active_gateway_missed_still_holds(weekly, world):
     world.cut = True
     assert not weekly.service("B").rehearsal_disallow()["delivered"]
     world.cut = False
-    assert count(weekly) == 0 and weekly.service("A").rehearsal()["window"] is None
+    assert count(weekly) == 0
+    assert weekly.service("A").rehearsal()["window"] is None
 
 
 @pytest.mark.parametrize(("preferred", "left_s", "ends_on"), [("A", None, "A"), ("B", 300, "B"), ("B", None, "A")])
 def test_a_weekly_rehearsal_does_not_defeat_the_preference(weekly, world, preferred, left_s, ends_on):
     weekly.change_status("A", preference={"node": world.gateways[preferred].store.node_id, "left_s": left_s})
-    assert count(weekly) == 1 and weekly.active() == ends_on
+    assert count(weekly) == 1
+    assert weekly.active() == ends_on
 
 
 def test_a_gateway_that_joins_with_an_empty_disk_gets_window_and_sheets(weekly, world):
-    world.a.service._rehearsals._add(sheets=tuple(map(example, range(1, MAX_SHEETS + 1))))
+    world.a.agent.get(RehearsalManager)._add(sheets=tuple(map(example, range(1, MAX_SHEETS + 1))))
     world.b.service.leave()
     Path(world.b.config.state_dir, "rehearsals.json").unlink()
     world.restart("B").service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
     weekly.tend("B")
     found = weekly.service("B").rehearsal()
-    assert found["window"]["by"] == "anna" and len(found["sheets"]) == MAX_SHEETS
+    assert found["window"]["by"] == "anna"
+    assert len(found["sheets"]) == MAX_SHEETS
 
 
 def test_an_idle_agent_wakes_once_a_minute_and_sends_nothing(weekly, world):
@@ -311,4 +328,5 @@ def test_an_idle_agent_wakes_once_a_minute_and_sends_nothing(weekly, world):
     count(weekly)
     posted = len(world.posted)
     count(weekly)
-    assert len(world.posted) == posted and weekly.service("A").periodic_jobs()["rehearsal"][0]() == 60
+    assert len(world.posted) == posted
+    assert weekly.service("A").periodic_jobs()["rehearsal"][0]() == 60

@@ -40,13 +40,15 @@ def test_a_later_and_longer_gap_is_the_outage_and_one_before_the_failover_is_not
 def test_a_prober_that_stood_still_shows_in_the_resolution():
     after = recorded(lambda ms: ms >= 1030, clock_s=500, stalled=range(1020, 1100))
     found = outage(BEFORE, after, 0, 0)
-    assert found.ms == 100 and found.ms - found.resolution_ms <= 30
+    assert found.ms == 100
+    assert found.ms - found.resolution_ms <= 30
 
 
 @pytest.mark.parametrize("answered", [lambda ms: False, lambda ms: 1030 <= ms <= 1100], ids=["never", "briefly"])
 def test_an_address_that_stays_silent_has_an_outage_without_an_end(answered):
     found = outage(BEFORE, recorded(answered, clock_s=500), 0, 0)
-    assert not found.ended and found.ms > 1800
+    assert not found.ended
+    assert found.ms > 1800
 
 
 def test_records_that_overlap_by_an_error_of_the_clocks_make_no_negative_outage():
@@ -61,7 +63,8 @@ def test_what_one_gateway_cannot_ask_is_not_measured():
 def test_arp_on_either_side_states_its_coarse_resolution():
     before = recorded(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
     found = outage(before, recorded(lambda ms: ms >= 1100), 0, 0)
-    assert (found.method, found.ms) == ("neighbour", 100) and found.resolution_ms >= 100
+    assert (found.method, found.ms) == ("neighbour", 100)
+    assert found.resolution_ms >= 100
 
 
 def test_a_coarse_figure_is_the_longest_only_if_it_is_certainly_longer():
@@ -73,11 +76,13 @@ def test_a_coarse_figure_is_the_longest_only_if_it_is_certainly_longer():
 
 def test_a_record_is_bounded_and_keeps_its_longest_gap():
     after = recorded(lambda ms: ms >= 1010 and ms % 10 == 0 and not 1500 < ms < 1700, clock_s=500)
-    assert len(after.spans) == MAX_SPANS and outage(BEFORE, after, 0, 0).ms == 200
+    assert len(after.spans) == MAX_SPANS
+    assert outage(BEFORE, after, 0, 0).ms == 200
 
 
 def test_the_fastest_message_in_each_direction_bounds_the_clocks():
     offset = Offset()
     for way_s in (0.030, 0.0002, 0.008):
         offset = offset.after_outgoing(7200 + way_s).after_incoming(-7200 + 2 * way_s)
-    assert offset.low <= 7200 <= offset.high and offset.error == pytest.approx(0.0003)
+    assert offset.low <= 7200 <= offset.high
+    assert offset.error == pytest.approx(0.0003)

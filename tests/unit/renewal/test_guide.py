@@ -15,7 +15,8 @@ from flask_hsmx_cluster.renewal.certificate import CRITICAL_DAYS, DAY_S, WARNING
 from flask_hsmx_cluster.renewal.guide import KINDS, Before, GatewayFacts, Guide, Kind, checks, progress
 
 NOW = 1_900_000_000
-A, B = "a" * 32, "b" * 32
+A = "a" * 32
+B = "b" * 32
 NAMES = {A: "gateway-a", B: "gateway-b"}
 
 
@@ -116,7 +117,8 @@ def _renew(one: GatewayFacts, kind: Kind) -> GatewayFacts:
 @given(st.sampled_from(KINDS), st.lists(st.sampled_from(["work", "move", "restart a", "restart b"]), max_size=30))
 def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens: list[str]) -> None:
     """The role may move by itself and gateways may restart, at any time."""
-    pair, active = {A: facts(A), B: facts(B)}, A
+    pair = {A: facts(A), B: facts(B)}
+    active = A
     for one in [*happens, *["work"] * 4]:
         if one == "move":
             active = A if active == B else B
@@ -172,7 +174,8 @@ def test_what_stands_in_the_way_is_named(changes: dict[str, Any], note: str) -> 
 def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
     lost = replace(certificate(7, end=NOW + 3 * DAY_S), names=("other.example",))
     found = list(checks("certificate", facts(B, certificate=lost), facts(A), guide().before, NOW))
-    assert [one.key for one in found] == ["renewal_names", "renewal_soon"] and not any(one.blocking for one in found)
+    assert [one.key for one in found] == ["renewal_names", "renewal_soon"]
+    assert not any(one.blocking for one in found)
 
 
 @pytest.mark.parametrize(
@@ -208,7 +211,8 @@ def test_facts_and_guides_survive_the_wire(one: GatewayFacts, kind: Kind) -> Non
     begun = replace(guide(kind), before=(Before.of(one), Before.of(facts(B))))
     assert Guide.from_dict(begun.as_dict()) == begun
     assert Guide.from_dict(begun.ended("later").as_dict()).is_newer_than(begun)
-    assert not begun.is_newer_than(begun) and begun.is_newer_than(None)
+    assert not begun.is_newer_than(begun)
+    assert begun.is_newer_than(None)
 
 
 _json = st.recursive(
@@ -235,5 +239,6 @@ def test_anything_else_is_refused(data: st.DataObject) -> None:
 
 
 def test_two_guides_that_were_begun_at_once_are_told_apart_alike() -> None:
-    one, other = guide(), replace(guide(), by="gateway-b")
+    one = guide()
+    other = replace(guide(), by="gateway-b")
     assert one.is_newer_than(other) != other.is_newer_than(one)

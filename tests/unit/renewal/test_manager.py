@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
+from flask_hsmx_cluster.renewal.manager import RenewalManager
 from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
 
 pytestmark = pytest.mark.slow
@@ -56,34 +57,41 @@ def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> No
         return seen
 
     object.__setattr__(gateway.config, "https", "127.0.0.1:443")
-    side = gateway.service._renewal
-    side._see, side._boot, side._certificate = see, boot, None
+    side = gateway.agent.get(RenewalManager)
+    side._see = see
+    side._boot = boot
+    side._certificate = None
 
 
 def guide_of(gateway: Gateway) -> Any:
-    return gateway.service._renewal.under_way()
+    return gateway.agent.get(RenewalManager).under_way()
 
 
 def run_job(gateway: Gateway) -> str:
-    return str(gateway.service.periodic_jobs()["certificates"][1]())
+    return str(gateway.jobs()["certificates"][1]())
 
 
 def keys(gateway: Gateway) -> dict[str, tuple[str, str]]:
-    return {key: (severity, text) for key, severity, text, _remedy in gateway.service._renewal.alarms()}
+    return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
 
 
 def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
-    a, b = world.a.service, world.b.service
+    a = world.a.service
+    b = world.b.service
     told = b.renewal_begin("certificate")  # begun on the passive one, for a change
-    assert told["first"] == "B" and told["by"] == "B" and guide_of(world.a) == guide_of(world.b) is not None
-    assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"] and not told["may_fail_over"]
+    assert told["first"] == "B"
+    assert told["by"] == "B"
+    assert guide_of(world.a) == guide_of(world.b) is not None
+    assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"]
+    assert not told["may_fail_over"]
     shows(world.b, certificate(7), boot="second")
     assert run_job(world.b).startswith("sees 0000")
     assert a.renewal()["may_fail_over"], "the other gateway has told it by itself"
     assert a.failover()["to"] == "B"
     shows(world.a, certificate(8), boot="second")
     told = a.renewal_look()
-    assert told["finished"] and {one["certificate"]["fingerprint"] for one in told["gateways"]} == {
+    assert told["finished"]
+    assert {one["certificate"]["fingerprint"] for one in told["gateways"]} == {
         f"{7:064x}",
         f"{8:064x}",
     }
@@ -103,7 +111,8 @@ def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, see
         assert "Nothing was changed" in refused.value.message
     with pytest.raises(RequestRefused):
         world.a.service.maintenance(on=True)
-    assert world.a.heartbeat.role == "active" and not world.a.heartbeat.requests
+    assert world.a.heartbeat.role == "active"
+    assert not world.a.heartbeat.requests
     world.a.service.renewal_end()
     assert world.a.service.failover()["to"] == "B", "without a renewal it is the operator's business"
 
@@ -137,7 +146,8 @@ def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> 
     world.cut = False
     run_job(world.b)
     assert guide_of(world.b) is None
-    world.a.heartbeat.role, world.b.heartbeat.role = "active", "passive"
+    world.a.heartbeat.role = "active"
+    world.b.heartbeat.role = "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
     assert guide_of(world.a).number == begun.number + 1
 
@@ -161,7 +171,7 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
 
 def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     with pytest.raises(RequestRefused, match="B lacks a column") as refused:
         world.a.service.failover()
@@ -175,7 +185,7 @@ def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
 ) -> None:
     """The other gateway gets it after the fail-over, and not before."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     assert world.a.service.failover()["to"] == "B"
 
@@ -187,11 +197,12 @@ def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(world: World, mo
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
     monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
-    told = world.b.service._renewal.own()
+    told = world.b.agent.get(RenewalManager).own()
     monkeypatch.undo()
     a._renewal._take({"facts": told.as_dict(), "guide": None})
     found = a.renewal()
-    assert not found["may_fail_over"] and found["checks"][0]["key"] == "renewal_protocol"
+    assert not found["may_fail_over"]
+    assert found["checks"][0]["key"] == "renewal_protocol"
     assert a.failover()["to"] == "B", "it is asked anew, and speaks what both understand"
 
 
@@ -199,7 +210,8 @@ def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     world.b.service.leave(force=True)
-    assert world.b.store.guide() is None and guide_of(world.b) is None
+    assert world.b.store.guide() is None
+    assert guide_of(world.b) is None
 
 
 def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
@@ -225,7 +237,7 @@ def test_a_port_that_shows_nothing_is_an_alarm_once_it_lasts(world: World) -> No
     shows(world.a, None)
     run_job(world.a)
     assert keys(world.a) == {}
-    world.a.service._renewal._unseen_since -= 200
+    world.a.agent.get(RenewalManager)._unseen_since -= 200
     run_job(world.a)
     assert "nothing answers on 127.0.0.1:443" in keys(world.a)["certificate_unseen"][1]
     shows(world.a, certificate(1))
@@ -234,7 +246,7 @@ def test_a_port_that_shows_nothing_is_an_alarm_once_it_lasts(world: World) -> No
 
 
 def test_the_job_is_frequent_only_where_there_is_something_to_see(world: World) -> None:
-    period: Any = world.a.service.periodic_jobs()["certificates"][0]
+    period: Any = world.a.jobs()["certificates"][0]
     run_job(world.a)
     assert period() == 3600
     shows(world.a, None)
@@ -248,10 +260,10 @@ def test_the_job_is_frequent_only_where_there_is_something_to_see(world: World) 
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],
 )
 def test_nonsense_of_the_other_gateway_is_refused(world: World, told: dict[str, Any]) -> None:
-    side = world.a.service._renewal
+    side = world.a.agent.get(RenewalManager)
     with pytest.raises(RequestRefused):
         side._take(told)
-    stranger = {**world.b.service._renewal.own().as_dict(), "node_id": "c" * 32}
+    stranger = {**world.b.agent.get(RenewalManager).own().as_dict(), "node_id": "c" * 32}
     with pytest.raises(RequestRefused):
         side._take({"facts": stranger, "guide": None})
     assert side._guide() is None
@@ -260,15 +272,18 @@ def test_nonsense_of_the_other_gateway_is_refused(world: World, told: dict[str, 
 def test_a_guide_of_other_gateways_is_not_taken(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     begun = guide_of(world.a).as_dict()
-    begun["before"][0]["node_id"], begun["number"] = "c" * 32, 99
-    world.a.service._renewal._take({"facts": world.b.service._renewal.own().as_dict(), "guide": begun})
+    begun["before"][0]["node_id"] = "c" * 32
+    begun["number"] = 99
+    world.a.agent.get(RenewalManager)._take(
+        {"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": begun}
+    )
     assert guide_of(world.a).number == 1
 
 
 def test_no_number_that_is_made_up_ends_the_counting(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     told = {**guide_of(world.a).as_dict(), "number": 2**31 - 1, "ended_at": "2030-01-01T00:00:00+00:00"}
-    world.a.service._renewal._take({"facts": world.b.service._renewal.own().as_dict(), "guide": told})
+    world.a.agent.get(RenewalManager)._take({"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": told})
     assert guide_of(world.a).number == 1
     world.a.service.renewal_end()
     world.b.service.renewal_begin("certificate")

@@ -86,8 +86,10 @@ def test_it_is_read_as_it_is_shown_even_if_it_has_expired(served: tuple[x509.Cer
     made, port = served
     for seen in (look("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
         assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
-        assert seen.names == ("wifi.example", "10.0.0.100") and seen.issuer == "CN=the common name"
-        assert seen.not_after - seen.not_before == 86400 and seen.validity(START.timestamp() - 1) == "not_yet"
+        assert seen.names == ("wifi.example", "10.0.0.100")
+        assert seen.issuer == "CN=the common name"
+        assert seen.not_after - seen.not_before == 86400
+        assert seen.validity(START.timestamp() - 1) == "not_yet"
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
@@ -130,7 +132,8 @@ def test_what_shows_no_certificate_is_said() -> None:
     with pytest.raises(NotSeen, match="refuses the connection"):
         look("127.0.0.1", port)
     made, _ = make()
-    version_3, version_11 = b"\xa0\3\2\1\2", b"\xa0\3\2\1\x0a"
+    version_3 = b"\xa0\3\2\1\2"
+    version_11 = b"\xa0\3\2\1\x0a"
     for content in (b"nonsense", made.public_bytes(serialization.Encoding.DER).replace(version_3, version_11, 1)):
         with pytest.raises(NotSeen, match="cannot be read"):
             parse(content)

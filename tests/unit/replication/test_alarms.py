@@ -129,7 +129,9 @@ class Gateway:
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-        self.now, self.role, self.told = 1000.0, "passive", dict(TOLD)
+        self.now = 1000.0
+        self.role = "passive"
+        self.told = dict(TOLD)
         self.firmware = {"own": "5.9", "peer": "5.10"}
         self.sent: list[tuple[str, dict[str, Any]]] = []
         self.recorded: list[tuple[str, str]] = []
@@ -137,14 +139,14 @@ class Gateway:
         for module in (manager, alarms):
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now)
         peer = SimpleNamespace(node_id="b" * 32, name="gw-a")
-        heads = SimpleNamespace(
+        revision_state = SimpleNamespace(
             applied=SimpleNamespace(settings=SimpleNamespace(peer_of=lambda _: peer, links=())), there=None
         )
         cluster: Any = SimpleNamespace(
             node_id="a" * 32,
             role=lambda: self.role,
-            heads=lambda: heads,
-            require_heads=lambda: heads,
+            revision_state=lambda: revision_state,
+            require_revision_state=lambda: revision_state,
             heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}}),
             config=SimpleNamespace(
                 state_dir=str(directory),
@@ -191,9 +193,11 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
 
 def test_all_in_order_is_no_alarm(gateway: Gateway) -> None:
     gateway.tend(10)
-    assert gateway.side.check() == "OK" and gateway.side.compare() == "OK"
+    assert gateway.side.check() == "OK"
+    assert gateway.side.compare() == "OK"
     gateway.tend()
-    assert gateway.alarms() == {} and gateway.recorded == []
+    assert gateway.alarms() == {}
+    assert gateway.recorded == []
 
 
 def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gateway: Gateway) -> None:
@@ -204,12 +208,14 @@ def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gatewa
         gateway.tend()
     assert gateway.link.verbs().count("check") == before + 1
     alarm = gateway.alarms()["apply_stopped"]
-    assert alarm["severity"] == "critical" and "gw-b cannot store the changes from gw-a" in alarm["text"]
+    assert alarm["severity"] == "critical"
+    assert "gw-b cannot store the changes from gw-a" in alarm["text"]
     gateway.link.checks |= {"findings": [MISSING], "failure": "logical replication target relation is missing"}
     gateway.link.streams = [stream(12)]
     gateway.tend()
     alarm = gateway.alarms()["apply_stopped"]
-    assert "no column colour" in alarm["text"] and "PostgreSQL reports: logical replication" in alarm["text"]
+    assert "no column colour" in alarm["text"]
+    assert "PostgreSQL reports: logical replication" in alarm["text"]
     assert alarm["remedy"] == MISSING["remedy"]
     gateway.link.checks |= {"findings": []}
     gateway.tend(int(CALM_S) + 1)
@@ -223,7 +229,8 @@ def test_a_worker_that_is_gone_is_no_difference_of_tables(gateway: Gateway) -> N
     gateway.link.streams = [stream(pid=None)]
     gateway.tend(int(GONE_S) + 1)
     alarm = gateway.alarms()["apply_stopped"]
-    assert "receives no changes from gw-a" in alarm["text"] and "PostgreSQL is running on gw-a" in alarm["remedy"]
+    assert "receives no changes from gw-a" in alarm["text"]
+    assert "PostgreSQL is running on gw-a" in alarm["remedy"]
 
 
 def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> None:
@@ -234,7 +241,8 @@ def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> Non
         gateway.link.following["under_way"] = bool(at % 2)
         gateway.tend()
     alarm = gateway.alarms()["not_following"]
-    assert MISSING["text"] in alarm["text"] and alarm["remedy"] == MISSING["remedy"]
+    assert MISSING["text"] in alarm["text"]
+    assert alarm["remedy"] == MISSING["remedy"]
     gateway.role = "active"
     gateway.tend()
     assert gateway.alarms() == {}, "it has taken over: it follows nobody"
@@ -252,7 +260,8 @@ def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
     assert gateway.side.check() == "findings: 2"
     gateway.tend()
     alarm = gateway.alarms()["table_identity"]
-    assert alarm["text"] == "gw-b: a has no key. Similar findings: 1." and alarm["severity"] == "critical"
+    assert alarm["text"] == "gw-b: a has no key. Similar findings: 1."
+    assert alarm["severity"] == "critical"
 
 
 def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gateway) -> None:
@@ -269,7 +278,8 @@ def test_tables_that_were_made_are_published_and_guarded(gateway: Gateway) -> No
     before = gateway.link.verbs().count("configure")
     assert gateway.side.check() == "Write protection was restored on public.part_2"
     verb, arguments = gateway.link.asked[-1]
-    assert verb == "configure" and gateway.link.verbs().count("configure") == before + 1
+    assert verb == "configure"
+    assert gateway.link.verbs().count("configure") == before + 1
     assert arguments["keep_lease"] is True, "whoever may write at this moment may go on"
 
 
@@ -297,7 +307,8 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     gateway.side.compare()
     gateway.tend()
     alarm = gateway.alarms()["scopes_differ"]
-    assert "only gw-a shares bill" in alarm["text"] and alarm["remedy"].startswith(says)
+    assert "only gw-a shares bill" in alarm["text"]
+    assert alarm["remedy"].startswith(says)
     assert gateway.handlers["data_facts"]("", {})["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
     gateway.tend(int(FACTS_INTERVAL_S))
@@ -371,7 +382,8 @@ def test_a_database_that_does_not_answer_is_an_alarm_if_that_lasts(gateway: Gate
         with pytest.raises(RequestRefused):
             gateway.tend()
     alarm = gateway.alarms()["data_problem"]
-    assert "PostgreSQL does not answer" in alarm["text"] and alarm["remedy"] == "Start it."
+    assert "PostgreSQL does not answer" in alarm["text"]
+    assert alarm["remedy"] == "Start it."
     gateway.link.refusal = None
     gateway.tend()
     assert gateway.alarms() == {}

@@ -78,7 +78,8 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
     """In twice the time that it would take if nobody wrote, and some seconds."""
-    slowest, fastest = clients / (each_s + MAX_MS / 1000), clients / each_s
+    slowest = clients / (each_s + MAX_MS / 1000)
+    fastest = clients / each_s
     applies = 2 * slowest + share * max(0.0, fastest - 2 * slowest)
     model = Model(clients, each_s, applies, behind_s * applies, told_every)
     learnt_s = (told_every + 8) * LOOK_INTERVAL_S  # until it is at its most
@@ -114,7 +115,8 @@ def test_the_throttle_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() 
 
 
 def test_a_gateway_that_stands_still_is_waited_for_no_longer_until_it_goes_on() -> None:
-    throttle, at = WriteThrottle(), 0.0
+    throttle = WriteThrottle()
+    at = 0.0
     while at < GIVE_UP_S:
         throttle.look(at, int(10_000 + at * 1000), 5000)
         at += LOOK_INTERVAL_S

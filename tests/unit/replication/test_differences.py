@@ -28,9 +28,11 @@ RUNS = itertools.count()
 def cluster_in(directory, role="passive"):
     directory.mkdir(exist_ok=True)
     nodes = [SimpleNamespace(node_id="a" * 32), SimpleNamespace(node_id="b" * 32)]
-    heads = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=nodes)))
+    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=nodes)))
     config = SimpleNamespace(state_dir=directory)
-    return SimpleNamespace(config=config, nodes=nodes, heads=lambda: heads, role=lambda: role, foreign=False)
+    return SimpleNamespace(
+        config=config, nodes=nodes, revision_state=lambda: revision_state, role=lambda: role, foreign=False
+    )
 
 
 def ended(*tables, repaired=None):

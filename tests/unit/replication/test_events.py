@@ -20,7 +20,8 @@ REJOINED = {
 
 
 def look(following: Any = None, quarantined: int = 0, verify: Any = None, kept_last: int = 0) -> dict[str, Any]:
-    going, comparing = {**IDLE, **(following or {})}, {**QUIET, **(verify or {})}
+    going = {**IDLE, **(following or {})}
+    comparing = {**QUIET, **(verify or {})}
     return {"following": going, "quarantined": quarantined, "kept_last": kept_last, "verify": comparing}
 
 
@@ -55,7 +56,8 @@ def test_a_copy_that_was_interrupted_is_not_done() -> None:
 
 def test_a_rejoin_is_told_with_its_figures() -> None:
     (one,) = between(look({"step": "rejoins", "under_way": True}), look({"rejoined": REJOINED}))
-    assert one.kind == "rejoined" and one.text == "This gateway replicates from gw-b again after a resync of 2.4 s"
+    assert one.kind == "rejoined"
+    assert one.text == "This gateway replicates from gw-b again after a resync of 2.4 s"
     assert one.evidence == (
         "Rows moved to quarantine: 3",
         "Rows fetched from the other gateway: 1,200",
@@ -65,7 +67,8 @@ def test_a_rejoin_is_told_with_its_figures() -> None:
 
 def test_what_goes_to_quarantine_is_counted_what_leaves_it_is_not() -> None:
     (one,) = between(look(quarantined=2, kept_last=7), look(quarantined=3, kept_last=8))
-    assert one.text.endswith("quarantine on this gateway: 1") and one.severity == "warning"
+    assert one.text.endswith("quarantine on this gateway: 1")
+    assert one.severity == "warning"
     assert kinds(look(quarantined=3), look(quarantined=0)) == []
     assert kinds(look(quarantined=3, kept_last=8), look(quarantined=9, kept_last=8)) == [], "these were taken back"
 
@@ -92,5 +95,6 @@ def test_a_comparison_ends_in_one_of_three_ways(outcome: Any, kind: str, severit
     under_way = look(verify={"under_way": True, "began_at": "2030-01-01T00:00:00+00:00"})
     ended = look(verify={"ended_at": "2030-01-01T00:00:09+00:00", **outcome})
     (one,) = between(under_way, ended)
-    assert (one.kind, one.severity) == (kind, severity) and one.evidence
+    assert (one.kind, one.severity) == (kind, severity)
+    assert one.evidence
     assert kinds(look(), under_way) == []

@@ -95,7 +95,7 @@ def prepare(world: World, name: str) -> None:
 
 def state_of(world: World) -> list[Any]:
     return [
-        (one.store.heads(), one.store.keys(), one.store.joining(), one.store.peer(), one.heartbeat.membership)
+        (one.store.revision_state(), one.store.keys(), one.store.joining(), one.store.peer(), one.heartbeat.membership)
         for one in world.gateways.values()
     ]
 
@@ -117,7 +117,7 @@ def blocking(findings: list[Finding]) -> set[str]:
 
 def test_two_prepared_databases_are_formed(world: World, databases: dict[str, Database]) -> None:
     world.form()
-    assert world.a.store.heads().applied == world.b.store.heads().applied
+    assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
     assert all("survey" in database.asked for database in databases.values())
 
 
@@ -127,21 +127,25 @@ def test_without_data_on_both_it_forms_and_the_status_says_that_nothing_is_share
     for name in "AB":
         (world.root / name / CREDENTIALS).unlink()
     world.form()
-    assert world.a.service.status()["data"] is None and world.b.service.status()["data"] is None
-    assert not databases["A"].asked and not databases["B"].asked
+    assert world.a.service.status()["data"] is None
+    assert world.b.service.status()["data"] is None
+    assert not databases["A"].asked
+    assert not databases["B"].asked
 
 
 @pytest.mark.parametrize("unprepared", "AB")
 def test_database_not_shared(world: World, unprepared: str) -> None:
     (world.root / unprepared / CREDENTIALS).unlink()
     found = findings_of_join(world)
-    assert blocking(found) == {"database_not_shared"} and f"on {unprepared}," in found[0].remedy
+    assert blocking(found) == {"database_not_shared"}
+    assert f"on {unprepared}," in found[0].remedy
 
 
 def test_database_silent_on_the_joiner(world: World, databases: dict[str, Database]) -> None:
     databases["B"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
     found = findings_of_join(world)
-    assert blocking(found) == {"database_silent"} and found[0].text.startswith("B: ")
+    assert blocking(found) == {"database_silent"}
+    assert found[0].text.startswith("B: ")
 
 
 def test_database_silent_on_the_first_gateway_refuses_the_creation(
@@ -150,14 +154,16 @@ def test_database_silent_on_the_first_gateway_refuses_the_creation(
     databases["A"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
     with pytest.raises(ChecksFailed, match="cannot be reached"):
         world.a.service.create(settings_of_one())
-    assert world.a.store.heads() is None and world.a.heartbeat.membership is None
+    assert world.a.store.revision_state() is None
+    assert world.a.heartbeat.membership is None
 
 
 def test_what_prepare_would_change_refuses_the_creation(world: World, databases: dict[str, Database]) -> None:
     databases["A"].findings = [Finding("database_setting", "wal_level is 'replica'.", "It must be logical.")]
     with pytest.raises(ChecksFailed) as refused:
         world.a.service.create(settings_of_one())
-    assert blocking(refused.value.findings) == {"database_setting"} and world.a.store.heads() is None
+    assert blocking(refused.value.findings) == {"database_setting"}
+    assert world.a.store.revision_state() is None
 
 
 @pytest.mark.parametrize(
@@ -181,7 +187,8 @@ def test_what_the_creators_database_lacks_by_now_refuses_the_join(world: World, 
 def test_gateways_from_one_image_join_with_secrets_of_their_own(world: World, databases: dict[str, Database]) -> None:
     databases["B"].system = databases["A"].system
     world.form()
-    assert "renew_secrets" in databases["A"].asked and "renew_secrets" in databases["B"].asked
+    assert "renew_secrets" in databases["A"].asked
+    assert "renew_secrets" in databases["B"].asked
     told = {
         preflight.identified(side(name, databases).database, world.gateways[name].store.node_id).system for name in "AB"
     }
@@ -191,14 +198,17 @@ def test_gateways_from_one_image_join_with_secrets_of_their_own(world: World, da
 def test_database_versions_differ_is_said_and_allowed(databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
     (found,) = preflight.check_both(side("B", databases), side("A", databases))
-    assert found.key == "database_versions_differ" and not found.blocking and "PostgreSQL 16" in found.text
+    assert found.key == "database_versions_differ"
+    assert not found.blocking
+    assert "PostgreSQL 16" in found.text
 
 
 def test_major_versions_that_differ_form(world: World, databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
     code = world.a.service.create(settings_of_one())["code"]
     (warning,) = world.b.service.join("10.9.0.1", code, ENDS_OF_B)["findings"]
-    assert warning["key"] == "database_versions_differ" and world.b.store.heads() is not None
+    assert warning["key"] == "database_versions_differ"
+    assert world.b.store.revision_state() is not None
     assert "preflight" in world.b.event_kinds(), "it is said, though it stops nothing"
 
 
@@ -238,8 +248,10 @@ def test_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Dat
         found = findings_of_join(world)
         world.close()
     assert blocking(found) == {"scopes_differ"}
-    assert "only B shares room" in found[0].text and "only A shares voucher" in found[0].text
-    assert "declare log differently" in found[0].text and "licence" not in found[0].text
+    assert "only B shares room" in found[0].text
+    assert "only A shares voucher" in found[0].text
+    assert "declare log differently" in found[0].text
+    assert "licence" not in found[0].text
 
 
 def test_the_reason_of_a_declaration_is_no_difference() -> None:
@@ -262,19 +274,23 @@ def test_the_reason_of_a_declaration_is_no_difference() -> None:
 def test_schema_that_differs(world: World, databases: dict[str, Database], layout: Layout, key: str) -> None:
     databases["B"].layout = layout
     found = findings_of_join(world)
-    assert blocking(found) == {key} and "voucher" in found[0].text
+    assert blocking(found) == {key}
+    assert "voucher" in found[0].text
 
 
 def test_schema_that_is_ahead_on_the_joiner_is_said_and_allowed(world: World, databases: dict[str, Database]) -> None:
     databases["B"].layout = replace(VOUCHER, columns=(*VOUCHER.columns, ColumnLayout("price", "integer", filled=True)))
     world.form()
-    assert world.b.store.heads() is not None and "layouts" in databases["B"].asked
+    assert world.b.store.revision_state() is not None
+    assert "layouts" in databases["B"].asked
 
 
 def test_database_space(world: World, databases: dict[str, Database]) -> None:
-    databases["A"].shared_bytes, databases["B"].free_bytes = 1000 * MB, 2000 * MB
+    databases["A"].shared_bytes = 1000 * MB
+    databases["B"].free_bytes = 2000 * MB
     found = findings_of_join(world)
-    assert blocking(found) == {"database_space"} and "B has 2000 MB free" in found[0].text
+    assert blocking(found) == {"database_space"}
+    assert "B has 2000 MB free" in found[0].text
     databases["B"].free_bytes = None
     assert list(preflight.check_both(side("B", databases), side("A", databases))) == []
 
@@ -317,19 +333,22 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
 ) -> None:
     (world.root / "A" / CREDENTIALS).unlink()
     world.a.service.create(settings_of_one())
-    jobs, begun = world.a.service.periodic_jobs(), []
-    world.a.service.when_shared(lambda: begun.extend(world.a.service.data_jobs()))
-    idle = not begun and not any(name in jobs for name in world.a.service.data_jobs())
+    jobs = world.a.jobs()
+    begun = []
+    world.a.service.when_shared(lambda: begun.extend(world.a.jobs()))
+    idle = not begun and not any(name in jobs for name in world.a.jobs())
     assert idle, "nothing is shared: nothing runs"
-    assert "not shared" in str(jobs["replication: set-up"][1]()) and world.a.service.status()["data"] is None
+    assert "not shared" in str(jobs["replication: set-up"][1]())
+    assert world.a.service.status()["data"] is None
     told = len(world.a.heartbeat.applied)
     prepare(world, "A")
     assert jobs["replication: set-up"][1]() == "OK"
-    assert databases["A"].shared and "configure" in databases["A"].asked
+    assert databases["A"].shared
+    assert "configure" in databases["A"].asked
     assert world.a.heartbeat.applied[told:] == [world.a.heartbeat.membership], "the heartbeat loop is told, once"
     jobs["replication: set-up"][1]()
     assert len(world.a.heartbeat.applied) == told + 1
-    assert begun == list(world.a.service.data_jobs()), "begun once"
+    assert begun == list(world.a.jobs()), "begun once"
     assert world.a.service.status()["data"]["set_up"]
 
 
@@ -353,7 +372,8 @@ def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> Non
         facts = DatabaseFacts.from_dict({**FACTS, **changes})
     except ValueError:
         return
-    assert 0 < facts.port < 65536 and facts.system.isdecimal()
+    assert 0 < facts.port < 65536
+    assert facts.system.isdecimal()
     assert all(len(finding.text) <= 1000 and finding.text.isprintable() for finding in facts.findings)
 
 

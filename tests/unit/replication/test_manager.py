@@ -71,14 +71,14 @@ class Replicator:
 
 def side_of(directory: Path, link: Replicator) -> ReplicationManager:
     settings = SimpleNamespace(peer_of=lambda node_id: None, links=())
-    heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=settings))
     cluster: Any = SimpleNamespace(
         node_id="a" * 32,
         role=lambda: "active",
         heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
-        store=SimpleNamespace(record=lambda *words: None, heads=lambda: None),
-        heads=lambda: heads,
-        require_heads=lambda: heads,
+        store=SimpleNamespace(record=lambda *words: None, revision_state=lambda: None),
+        revision_state=lambda: revision_state,
+        require_revision_state=lambda: revision_state,
         config=SimpleNamespace(state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True),
     )
     rpc: Any = SimpleNamespace(handle=lambda *words: None)
@@ -143,31 +143,36 @@ def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_t
     """It was taken for one that had left: it needed a new first copy, and what it alone had was set aside."""
     without_real_links(monkeypatch)
     with in_memory() as root:
-        world, link = World(root), Replicator()
+        world = World(root)
+        link = Replicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
         world.links = {"B": link}
         heartbeat = FakeHeartbeat(2)
-        cards, heartbeat.own_ports = heartbeat.own_ports, [port("new0", "02:99:00:00:00:01")]
-        jobs = world.start("B", heartbeat).service.periodic_jobs()
+        cards = heartbeat.own_ports
+        heartbeat.own_ports = [port("new0", "02:99:00:00:00:01")]
+        jobs = world.start("B", heartbeat).jobs()
         jobs["replication: set-up"][1]()
         assert link.asked == ["stand_by"]
         heartbeat.own_ports = cards
         assert jobs["put settings in force"][1]() == "in force"
-        assert link.asked[1] == "configure" and "forget" not in link.asked
+        assert link.asked[1] == "configure"
+        assert "forget" not in link.asked
         world.close()
 
 
 def test_who_leaves_leaves_nothing_for_an_agent_that_is_stopped_next(monkeypatch: pytest.MonkeyPatch) -> None:
     without_real_links(monkeypatch)
     with in_memory() as root:
-        world, link = World(root), Replicator()
+        world = World(root)
+        link = Replicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
         world.links = {"B": link}
-        assert world.start("B").service.leave()["left"] and link.asked[-1] == "forget"
+        assert world.start("B").service.leave()["left"]
+        assert link.asked[-1] == "forget"
         world.close()
 
 
@@ -176,7 +181,8 @@ def test_a_database_that_is_not_prepared_is_a_problem_with_its_remedy(tmp_path: 
     with pytest.raises(RequestRefused):
         side.set_up()
     status = side.status()
-    assert not status["set_up"] and "has not been prepared" in status["problem"]
+    assert not status["set_up"]
+    assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
     assert side.tend() == status["problem"]
 
@@ -191,8 +197,9 @@ def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
     side: ReplicationManager, link: Replicator, clock: Clock
 ) -> None:
     link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
-    side.warm_up_handover()
-    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < MAX_WARM_UP_S
+    side.prepare_handover()
+    assert len(link.confirmations) == 1
+    assert 1.3 < clock.now - 100 < MAX_WARM_UP_S
 
 
 @pytest.mark.parametrize(
@@ -203,7 +210,7 @@ def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_wr
 ) -> None:
     link.confirmations = [(confirmed, took_s)]
     with pytest.raises(RequestRefused, match=words) as refused:
-        side.warm_up_handover()
+        side.prepare_handover()
     assert refused.value.remedy.startswith("No write was refused.")
     assert MAX_WARM_UP_S < clock.now - 100 < MAX_WARM_UP_S + 2
 
@@ -212,9 +219,10 @@ def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_wr
 def test_a_database_in_no_order_keeps_no_hand_over_from_happening(
     side: ReplicationManager, link: Replicator, clock: Clock, broken: str
 ) -> None:
-    link.confirmations, link.writable = [(False, 1.0)], False
+    link.confirmations = [(False, 1.0)]
+    link.writable = False
     link.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
-    side.warm_up_handover()
+    side.prepare_handover()
     assert clock.now < 102
 
 
@@ -222,7 +230,7 @@ def test_a_frozen_replicator_is_not_waited_for_longer_than_whoever_asked_waits(
     side: ReplicationManager, link: Replicator, clock: Clock
 ) -> None:
     link.frozen = True
-    side.warm_up_handover()
+    side.prepare_handover()
     assert clock.now - 100 < VERBS["failover"].timeout_s / 2
 
 
@@ -236,13 +244,15 @@ def test_links_that_are_to_change_need_both_databases_behind_them(
     )
     monkeypatch.setattr(side, "_facts", lambda: {"port": 5433})
     assert list(side.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
-    side._in_force, side._peer_facts = {"peer": {}}, {"port": 5432}
+    side._in_force = {"peer": {}}
+    side._peer_facts = {"port": 5432}
     assert list(side.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
     assert ["The database of B" in one.text for one in side.check_links(routes, "B")] == [True]
     silent[:] = [("10.97.0.1", 5433), ("10.0.0.2", 5432)]
     (found,) = side.check_links(routes, "B")
-    assert "The database of gw-a" in found.text and "--listen 10.97.0.1" in found.remedy
+    assert "The database of gw-a" in found.text
+    assert "--listen 10.97.0.1" in found.remedy
 
 
 def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
@@ -260,7 +270,9 @@ def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
     monkeypatch.setattr(clock, "sleep", sleep)
     link.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
     (found,) = side.first_steps()
-    assert "no such certificate" in found.text and found.remedy == "Prepare it." and not found.blocking
+    assert "no such certificate" in found.text
+    assert found.remedy == "Prepare it."
+    assert not found.blocking
     link.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
     assert side.first_steps() == []
 
@@ -273,5 +285,6 @@ def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: Replication
         raise ClusterError("It did not answer in time.")
 
     side._rpc = SimpleNamespace(ask=ask)
-    assert side._ask_facts("b" * 32) is None and side._ask_facts("b" * 32) is None
+    assert side._ask_facts("b" * 32) is None
+    assert side._ask_facts("b" * 32) is None
     assert waited == [manager.ASK_S, manager.ASK_AGAIN_S]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from flask_hsmx_cluster.replication.manager import FORMER_S, SOUND_AFTER_S, DataLinks
 
-SYNC, BACKUP = "10.99.0.2", "10.98.0.2"
+SYNC = "10.99.0.2"
+BACKUP = "10.98.0.2"
 BOTH = [SYNC, BACKUP]
 
 

@@ -104,7 +104,8 @@ def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine()
     for table in ("lan_address", "wan_address", "voucher", "firewall_rule"):
         Table(table, metadata, numbered())
     found = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
-    assert found["interface"].rows == "kind <> 'lan'" and "LAN" in found["interface"].why
+    assert found["interface"].rows == "kind <> 'lan'"
+    assert "LAN" in found["interface"].why
     assert {name: item.kind for name, item in found.items() if name != "interface"} == {
         "lan_address": "local",
         "wan_address": "shared",
@@ -136,7 +137,8 @@ def test_words_and_objects(word: object, kind: str) -> None:
 
 def test_tables_that_are_no_models() -> None:
     found = read(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
-    assert found is not None and found.rows == ROWS
+    assert found is not None
+    assert found.rows == ROWS
     for wrong in (Shared(local=("a",)), Shared(mirrored=(("a", "b"),)), Shared(rows=ROWS), "yes", None, 7):
         assert "log.entry" in refused(MetaData(), declarations={"log.entry": wrong})
 
@@ -298,7 +300,9 @@ def reference() -> Column[Any]:
 
 def test_a_shared_row_does_not_refer_to_a_local_table() -> None:
     message = refused(two_tables("shared", "local", reference()))
-    assert "public.child" in message and "parent_id" in message and "public.parent" in message
+    assert "public.child" in message
+    assert "parent_id" in message
+    assert "public.parent" in message
     assert read(two_tables(Shared(local=("parent_id",)), "local", reference())).warnings == ()
     assert read(two_tables("shared", "shared", reference())).warnings == ()
 
@@ -331,14 +335,17 @@ def test_a_reference_to_a_table_of_some_shared_rows() -> None:
         return metadata
 
     (warning,) = read(both("shared")).warnings
-    assert warning.key == "reference_to_rows" and ROWS in warning.text
+    assert warning.key == "reference_to_rows"
+    assert ROWS in warning.text
     assert read(both(Shared(rows=ROWS))).warnings == ()
 
 
 def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> None:
     metadata = table_of(scoped(), numbered(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS))
     (warning,) = read(metadata).warnings
-    assert warning.key == "unique_rows" and "address" in warning.text and "scope" in warning.remedy
+    assert warning.key == "unique_rows"
+    assert "address" in warning.text
+    assert "scope" in warning.remedy
 
 
 # ---- conditions ----
@@ -396,7 +403,8 @@ def test_a_condition_never_leaves_its_parentheses(condition: str) -> None:
         condition_columns(condition)
     except ValueError:
         return
-    bare, inside = "", ""
+    bare = ""
+    inside = ""
     for character in condition:
         if inside:
             inside = "" if character == inside else inside
@@ -510,7 +518,8 @@ def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
     assert Scope.from_json(json.dumps({"tables": [good]})).tables[0].key == ("id",)
     with pytest.raises(ConfigError) as caught:
         Scope.from_json(json.dumps({"tables": [{**good, **change}]}))
-    assert caught.value.remedy and len(caught.value.message) < 400
+    assert caught.value.remedy
+    assert len(caught.value.message) < 400
 
 
 @pytest.mark.parametrize(
@@ -562,7 +571,8 @@ def test_nothing_hostile_gets_through(tables: list[dict[str, Any]]) -> None:
     assert Scope.from_json(found.to_json()) == found
     for table in found.tables:
         for name in (table.schema, table.table, *table.key, *table.columns, *sum(table.mirrored, ())):
-            assert name.replace("$", "_").isidentifier() and len(name.encode()) <= 63
+            assert name.replace("$", "_").isidentifier()
+            assert len(name.encode()) <= 63
         assert not table.rows or set(condition_columns(table.rows)) <= set(table.key)
 
 
@@ -581,5 +591,6 @@ def test_the_trigger_swaps_and_is_for_the_apply_worker_only() -> None:
     text = "\n".join(statements)
     assert 'SELECT NEW."peer", NEW."own" INTO NEW."own", NEW."peer"' in text
     assert 'ALTER TABLE "public"."iface" ENABLE REPLICA TRIGGER hsmx_cluster_mirror' in text
-    assert "ENABLE ALWAYS" not in text and "SECURITY DEFINER" not in text
+    assert "ENABLE ALWAYS" not in text
+    assert "SECURITY DEFINER" not in text
     assert mirror_trigger_sql(Scope((replace(FULL.tables[1], mirrored=()),))) == ()

@@ -39,15 +39,18 @@ def test_equal_tables_do_not_differ() -> None:
 
 def test_a_missing_table_names_the_gateway_that_is_migrated_first() -> None:
     finding = only(differences({TABLE: layout(ID)}, {}, "gw-a", "gw-b"))
-    assert finding.key == "schema_table_missing" and finding.blocking
+    assert finding.key == "schema_table_missing"
+    assert finding.blocking
     assert finding.remedy.startswith("Run the firmware's migration on gw-b")
     assert differences({}, {TABLE: layout(ID)}, "gw-a", "gw-b") == [], "more is no harm"
 
 
 def test_a_missing_column() -> None:
     finding = only(differences({TABLE: layout(ID, CODE)}, {TABLE: layout(ID)}, "gw-a", "gw-b"))
-    assert finding.key == "schema_column_missing" and "no column code on gw-b" in finding.text
-    assert finding.blocking and "migration on gw-b" in finding.remedy
+    assert finding.key == "schema_column_missing"
+    assert "no column code on gw-b" in finding.text
+    assert finding.blocking
+    assert "migration on gw-b" in finding.remedy
 
 
 @pytest.mark.parametrize(
@@ -128,7 +131,8 @@ def test_the_digest_is_of_what_must_agree() -> None:
         == layout(CODE, ID).digest()
         == layout(ID, CODE, ColumnLayout("x", "text", travels=False)).digest()
     )
-    assert plain.digest() != layout(ID).digest() and plain.digest() != layout(ID, CODE, key=("code",)).digest()
+    assert plain.digest() != layout(ID).digest()
+    assert plain.digest() != layout(ID, CODE, key=("code",)).digest()
 
 
 def test_a_layout_travels_unchanged() -> None:

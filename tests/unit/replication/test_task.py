@@ -27,7 +27,10 @@ def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
     failed, done = (outcome(task, connect, connect, None, "") for _ in range(2))
     assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
     assert (failed["result"], failed["under_way"]) == (None, False)
-    assert done["result"]["equal"] and done["began_at"] and done["ended_at"] and not done["error"]
+    assert done["result"]["equal"]
+    assert done["began_at"]
+    assert done["ended_at"]
+    assert not done["error"]
     assert set(failed) == set(done) >= {"under_way", "error", "began_at", "ended_at", "progress", "result"}
     assert done["ended_s"] > failed["ended_s"]
 

@@ -15,14 +15,17 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     tables = tuple(TableResult(f"public.t{n}", 1000, ("a", "b"), keys, False, 0) for n in range(300))
     told = result_as_json(VerifyResult(tables, 1.0))
     assert len(json.dumps(told)) < MAX_MESSAGE / 2
-    assert told["tables"][0]["differing"][0][0].startswith("0000") and len(told["tables"][0]["differing"]) > 5
+    assert told["tables"][0]["differing"][0][0].startswith("0000")
+    assert len(told["tables"][0]["differing"]) > 5
     looks = [
         {"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
         for each in ({}, {"ended_at": "2030", "result": told})
     ]
     (found,) = events_between(looks[0], looks[1], "gw-b")
-    assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
-    assert found.evidence[-2] == "public.t19: rows that differ: 1,000" and sum(map(len, found.evidence)) < 10_000
+    assert len(found.evidence) == 21
+    assert found.evidence[-1] == "More tables: 280"
+    assert found.evidence[-2] == "public.t19: rows that differ: 1,000"
+    assert sum(map(len, found.evidence)) < 10_000
     assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])
 
 

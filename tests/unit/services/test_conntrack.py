@@ -70,7 +70,9 @@ def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() ->
         "Port 3780",
         "Interface backup0.7",
     ]
-    assert "Mode FTFW" in text and "Path /state/c/control" in text and "LockFile /state/c/lock" in text
+    assert "Mode FTFW" in text
+    assert "Path /state/c/control" in text
+    assert "LockFile /state/c/lock" in text
 
 
 def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
@@ -187,7 +189,8 @@ def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; ex
 
 def asked(directory: Path) -> list[str]:
     """Return the commands since the last call. Their file is only read: a command may be adding to it."""
-    path, mark = directory / "asked", directory / "asked before"
+    path = directory / "asked"
+    mark = directory / "asked before"
     lines = path.read_text().split("\n")[:-1] if path.exists() else []
     before = int(mark.read_text()) if mark.exists() else 0
     mark.write_text(str(len(lines)))
@@ -214,23 +217,29 @@ def test_it_is_led_through_both_roles(tmp_path: Path, tracking: ConnectionTracki
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     tracking.after_passive()
     ticked(tracking, lambda: running(tracking))
-    assert asked(tmp_path)[:2] == ["-t", "-n"] and told[-1] == holding(True)
+    assert asked(tmp_path)[:2] == ["-t", "-n"]
+    assert told[-1] == holding(True)
     assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
     tracking.tick(1000)
-    assert tracking.status()["entries"] == {"own": 17, "peer": 4} and not tracking.status()["active"]
+    assert tracking.status()["entries"] == {"own": 17, "peer": 4}
+    assert not tracking.status()["active"]
     asked(tmp_path)
 
     tracking.before_active()
     tracking.after_active()
-    assert asked(tmp_path) == ["-c", "-f", "-R", "-B"] and told[-1] == holding(False)
+    assert asked(tmp_path) == ["-c", "-f", "-R", "-B"]
+    assert told[-1] == holding(False)
     shown = tracking.status()
-    assert shown["last_commit"]["took_ms"] > 0 and shown["last_commit"]["entries"] == 4 and shown["active"]
+    assert shown["last_commit"]["took_ms"] > 0
+    assert shown["last_commit"]["entries"] == 4
+    assert shown["active"]
 
     tracking.before_passive()
     assert asked(tmp_path) == ["-f internal"]
     tracking.after_passive()
-    assert asked(tmp_path) == ["-t", "-n"] and told[-1] == holding(True)
+    assert asked(tmp_path) == ["-t", "-n"]
+    assert told[-1] == holding(True)
 
 
 def test_a_look_amid_a_commit_lets_nothing_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
@@ -273,7 +282,8 @@ def test_a_new_address_of_its_own_is_held_back_no_longer(
     ticked(tracking, lambda: running(tracking))
     monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
     tracking.tick(1000)
-    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in told) and told[-1] == holding(True)
+    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in told)
+    assert told[-1] == holding(True)
     told.clear()
     tracking.tick(2000)
     assert told == [holding(True)]
@@ -298,7 +308,8 @@ def test_flushed_packet_rules_come_back(
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     ticked(tracking, lambda: running(tracking))
-    recorded, lost = nftables.run, [True]
+    recorded = nftables.run
+    lost = [True]
 
     def flushed(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
         if argv[0] == "nft" and stdin == holding(True) and lost:
@@ -309,8 +320,10 @@ def test_flushed_packet_rules_come_back(
 
     monkeypatch.setattr(nftables, "run", flushed)
     tracking.tick(2000)
-    assert not lost and told[-1] == holding(True)
-    assert running(tracking) and not tracking.status()["problem"]
+    assert not lost
+    assert told[-1] == holding(True)
+    assert running(tracking)
+    assert not tracking.status()["problem"]
 
 
 def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
@@ -350,7 +363,8 @@ def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
     for now_s in range(1000, 2000, 10):
         tracking.tick(now_s)
     (alarm,) = tracking.status()["alarms"]
-    assert "the kernel does not track connections" in alarm["text"] and "modprobe nf_conntrack" in alarm["remedy"]
+    assert "the kernel does not track connections" in alarm["text"]
+    assert "modprobe nf_conntrack" in alarm["remedy"]
     assert caplog.messages == ["conntrackd is not running: the kernel does not track connections"]
 
 
@@ -367,7 +381,8 @@ def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(
             tracking._process.wait(10 * STARVED)  # the next tick notices it
     assert [later - earlier - 1 for earlier, later in pairwise(began)] == [1, 2, 4, 8]
     shown = tracking.status()
-    assert shown["state"] == "down" and shown["problem"] == "no such kernel"
+    assert shown["state"] == "down"
+    assert shown["problem"] == "no such kernel"
     assert [alarm["key"] for alarm in shown["alarms"]] == ["conntrack"]
 
 
@@ -439,9 +454,11 @@ def test_a_silence_keeps_the_known_connections_and_all_are_asked_for_after_it(
     process = tracking._process
     for probes in (1, 2, 2):  # the other gateway went just after a probe
         look(5, probes)
-    assert look(5, 2) == (False, ["sync0", "backup0.7"]) and tracking._process is process
+    assert look(5, 2) == (False, ["sync0", "backup0.7"])
+    assert tracking._process is process
     asked(tmp_path)
-    assert look(6, 3) == (True, []) and "-n" in asked(tmp_path)
+    assert look(6, 3) == (True, [])
+    assert "-n" in asked(tmp_path)
 
 
 def test_it_changes_to_the_link_on_which_probes_arrive(tmp_path: Path, look: Look) -> None:

@@ -18,7 +18,8 @@ class Pair:
     """Gateways a and b, with a clock of their own."""
 
     def __init__(self) -> None:
-        self.now, self.requests = 0.0, 0
+        self.now = 0.0
+        self.requests = 0
         self.events: list[str] = []
         self.paths = [{"kind": kind, "port": f"{kind}0", "state": "up"} for kind in ("sync", "backup")]
         self.shown = {name: {"state": "running", "problem": "", "hears": True, "silent": []} for name in "ab"}
@@ -34,7 +35,7 @@ class Pair:
         cluster: Any = SimpleNamespace(
             config=SimpleNamespace(node_name=name),
             role=lambda: "active" if name == "a" else "passive",
-            heads=object,
+            revision_state=object,
             heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
             store=SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text)),
         )
@@ -58,7 +59,8 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
 
 
 def test_nothing_is_asked_while_all_arrives(pair: Pair) -> None:
-    assert not pair.after(600) and not pair.requests
+    assert not pair.after(600)
+    assert not pair.requests
 
 
 @pytest.mark.parametrize(
@@ -68,9 +70,12 @@ def test_both_name_the_direction_once(pair: Pair, fault: dict[str, Any], words: 
     pair.shown["b"] |= fault
     assert not pair.after(15)
     here, there = pair.after(600)
-    assert here == there and words in here and len(pair.events) == 2
+    assert here == there
+    assert words in here
+    assert len(pair.events) == 2
     ((row, remedy),) = traffic({"conntrack": pair.shown["a"]}, pair.sides["a"].alarm_status())
-    assert (row.kind, row.text) == ("warn", here) and "3780/udp" in remedy
+    assert (row.kind, row.text) == ("warn", here)
+    assert "3780/udp" in remedy
     pair.shown["b"] |= {"hears": True, "silent": []}
     assert not pair.after(5)
 
@@ -82,9 +87,11 @@ def test_no_firewall_is_blamed_where_it_does_not_run(pair: Pair) -> None:
 
 
 def test_a_dead_link_or_gateway_is_left_to_the_heartbeats_alarm(pair: Pair) -> None:
-    pair.paths[1]["state"], pair.shown["a"]["silent"] = "down", ["backup0"]
+    pair.paths[1]["state"] = "down"
+    pair.shown["a"]["silent"] = ["backup0"]
     pair.after(60)
-    pair.paths[0]["state"], pair.shown["a"] = "down", pair.shown["a"] | DEAF
+    pair.paths[0]["state"] = "down"
+    pair.shown["a"] = pair.shown["a"] | DEAF
     pair.after(60)
     pair.paths[0]["state"] = "up"  # its conntrackd comes a little later
     pair.after(15)
@@ -94,7 +101,8 @@ def test_a_dead_link_or_gateway_is_left_to_the_heartbeats_alarm(pair: Pair) -> N
 def test_an_older_partner_owes_messages_but_no_probes(pair: Pair) -> None:
     del pair.sides["b"]
     pair.shown["a"]["silent"] = ["backup0"]
-    assert not pair.after(600) and pair.requests <= 10
+    assert not pair.after(600)
+    assert pair.requests <= 10
     pair.shown["a"] |= DEAF
     assert "do not arrive (from b to a)" in pair.after(30)[0]
 

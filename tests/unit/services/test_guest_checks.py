@@ -28,7 +28,8 @@ class Gateway:
     """The real judgement, on findings that the test makes up. It is its own cluster, fast half and exchange."""
 
     def __init__(self, pair: Pair) -> None:
-        self.pair, self.heartbeat = pair, self
+        self.pair = pair
+        self.heartbeat = self
         self.config = SimpleNamespace(services=ServicesConfig(guest_checks=pair.checks).to_json())
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # to those who come through the wire
@@ -65,15 +66,19 @@ class Gateway:
 
     def report_health(self, _cause: object, bad: bool) -> None:
         if bad and self is (pair := self.pair).active:
-            pair.active, pair.passive, pair.moves = pair.passive, self, pair.moves + 1
+            pair.active = pair.passive
+            pair.passive = self
+            pair.moves = pair.moves + 1
 
 
 class Pair:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, moves_role: bool | None = None) -> None:
         self.checks = tuple(replace(check, moves_role=moves_role) for check in CHECKS)
-        self.now, self.moves = 0.0, 0
+        self.now = 0.0
+        self.moves = 0
         monkeypatch.setattr(guest_monitor, "boot_time_s", lambda: self.now)
-        self.active, self.passive = Gateway(self), Gateway(self)
+        self.active = Gateway(self)
+        self.passive = Gateway(self)
 
     def moves_after(self, seconds: int) -> int:
         for _ in range(seconds):
@@ -110,7 +115,8 @@ def trying(monkeypatch: pytest.MonkeyPatch) -> Pair:
     ],
 )
 def test_the_role_moves_only_on_evidence(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
-    pair.active.broken, pair.passive.broken = set(here.split()), set(there.split())
+    pair.active.broken = set(here.split())
+    pair.passive.broken = set(there.split())
     assert pair.moves_after(2000) == moves
     assert [
         (one.severity, said in one.remedy, "fail over manually" in one.remedy) for one in pair.active.watch.alarms()
@@ -127,7 +133,8 @@ def test_a_common_fault_that_no_self_test_finds_moves_nothing(pair: Pair, check:
 def test_a_check_may_only_raise_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(monkeypatch, moves_role=False)
     pair.active.broken = {"dns"}
-    assert pair.moves_after(100) == 0 and "only raises an alarm" in next(pair.active.watch.alarms()).remedy
+    assert pair.moves_after(100) == 0
+    assert "only raises an alarm" in next(pair.active.watch.alarms()).remedy
 
 
 def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,7 +190,8 @@ def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pyte
     ],
 )
 def test_one_failover_is_tried_if_the_check_says_so(trying: Pair, here: str, there: str, moves: int, said: str) -> None:
-    trying.active.broken, trying.passive.broken = set(here.split()), set(there.split())
+    trying.active.broken = set(here.split())
+    trying.passive.broken = set(there.split())
     assert trying.moves_after(2000) == moves
     assert [said in one.remedy for one in trying.active.watch.alarms()] == [True] * bool(said)
 
@@ -196,11 +204,13 @@ def test_a_common_fault_may_come_and_go_on_one_gateway_first(pair: Pair) -> None
 
 def test_what_the_passive_gateway_missed_while_the_agent_restarted_is_no_alarm(pair: Pair) -> None:
     pair.active.closed = {"dhcp"}
-    assert pair.moves_after(9) == 0 and not list(pair.active.watch.alarms())
+    assert pair.moves_after(9) == 0
+    assert not list(pair.active.watch.alarms())
 
 
 def test_two_different_faults_are_not_traded_to_and_fro(trying: Pair) -> None:
-    trying.active.closed, trying.passive.broken = {"portal"}, {"dhcp"}
+    trying.active.closed = {"portal"}
+    trying.passive.broken = {"dhcp"}
     assert trying.moves_after(2000) == 1
 
 
@@ -223,9 +233,11 @@ def test_an_older_partner_is_no_alarm_and_is_not_given_the_role(pair: Pair) -> N
         raise RequestRefused("The other gateway does not understand the request.")
 
     pair.passive.answer = older
-    assert pair.moves_after(60) == 0 and not list(pair.active.watch.alarms())
+    assert pair.moves_after(60) == 0
+    assert not list(pair.active.watch.alarms())
     pair.active.broken = {"dhcp"}
-    assert pair.moves_after(60) == 0 and len(list(pair.active.watch.alarms())) == 1
+    assert pair.moves_after(60) == 0
+    assert len(list(pair.active.watch.alarms())) == 1
 
 
 def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
@@ -233,7 +245,8 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
         raise NotServed("No.")
 
     for since, last in ((float("-inf"), "bad"), (float("inf"), "doubtful")):
-        finding, states = guest_checks.ProbeState(since=since), []
+        finding = guest_checks.ProbeState(since=since)
+        states = []
         for probe in (failing, failing, lambda: None, failing, failing, failing):
             finding.take(probe)
             states.append(finding.state)
@@ -261,7 +274,8 @@ def test_what_cannot_work_is_refused_by_its_field(told: dict[str, Any], words: s
 
 
 def test_kernel_state_is_refreshed_before_the_addresses_until_that_works_and_is_never_removed(tmp_path: Path) -> None:
-    table, services = tmp_path / "table", FirmwareServices()
+    table = tmp_path / "table"
+    services = FirmwareServices()
     stated = {
         "name": "set",
         "start": ["/bin/true"],

@@ -19,7 +19,8 @@ from flask_hsmx_cluster.errors import ClusterError, ConfigError
 from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.pppoe.pppd import Connection, Pppd
+from flask_hsmx_cluster.pppoe.config import Connection
+from flask_hsmx_cluster.pppoe.pppd import Pppd
 from flask_hsmx_cluster.services import conntrack, hooks, managed_services, subprocesses
 from flask_hsmx_cluster.services.config import service_from
 from flask_hsmx_cluster.services.health_checks import Checks
@@ -49,7 +50,8 @@ def test_what_a_program_prints_takes_no_more_than_so_much_memory(tmp_path: Path)
     done = tmp_path / "done"
     program = Program(["/bin/sh", "-c", f"yes no good | head -c 9000000; touch {done}; sleep 3600"], str(tmp_path))
     assert within(60, done.exists)
-    assert program._output is not None and os.fstat(program._output.fileno()).st_size == subprocesses.MAX_OUTPUT
+    assert program._output is not None
+    assert os.fstat(program._output.fileno()).st_size == subprocesses.MAX_OUTPUT
     with pytest.raises(CommandFailed, match="did not finish within"):
         program.succeed(0)
 
@@ -58,7 +60,8 @@ def test_of_megabytes_a_short_line_is_told() -> None:
     for printed in ("yes 'no good' | head -c 3000000", "head -c 3000000 /dev/zero", "printf 'x%.0s' $(seq 9000)"):
         with pytest.raises(CommandFailed) as caught:
             Program(["/bin/sh", "-c", f"{printed} 2>/dev/null; exit 3"], "").succeed(60)
-        assert "failed with status 3" in caught.value.message and len(caught.value.message) < 300
+        assert "failed with status 3" in caught.value.message
+        assert len(caught.value.message) < 300
 
 
 @pytest.mark.parametrize("part", ["\ud800", "a\0b"])
@@ -198,7 +201,8 @@ def test_the_end_of_a_process_that_has_not_read_everything_is_seen() -> None:
     """The connection is reset then, not only closed."""
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    runner._socket, runner.ready = ours, True
+    runner._socket = ours
+    runner.ready = True
     ours.send(b"never read")
     theirs.close()
     runner._read(ours, runner._waiting)
@@ -220,7 +224,8 @@ def test_a_call_whose_process_has_ended_says_nothing_of_the_callable() -> None:
 def test_nobody_waits_while_it_is_looked_for_what_a_process_left_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    looking, looked = threading.Event(), threading.Event()
+    looking = threading.Event()
+    looked = threading.Event()
     runner = Runner()
     runner.use("hooks", ("/bin/true",), str(tmp_path))
     runner.keep()
@@ -242,7 +247,8 @@ def test_nobody_waits_while_it_is_looked_for_what_a_process_left_behind(
 def test_an_app_that_cannot_be_loaded_is_loaded_ever_more_rarely(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    now, starts = [1000.0], tmp_path / "starts"
+    now = [1000.0]
+    starts = tmp_path / "starts"
     monkeypatch.setattr(hooks, "boot_time_s", lambda: now[0])
     runner = Runner()
     runner.use("hooks", ("/bin/sh", "-c", f"echo >> {starts}"), str(tmp_path))
@@ -303,8 +309,10 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
                 hooks.after_active()
             outcome = {one["name"]: one["problem"] for one in hooks.status()["hooks"]}
             assert outcome["forks"] == outcome["prints"] == ""
-            assert "exceeded its time limit" in outcome["frees"] and "status 1" in outcome["closes"]
-            assert "SystemExit" in outcome["exits"] and "status 1" in outcome["odd"]
+            assert "exceeded its time limit" in outcome["frees"]
+            assert "status 1" in outcome["closes"]
+            assert "SystemExit" in outcome["exits"]
+            assert "status 1" in outcome["odd"]
             assert within(10, lambda: len(processes(f"{tmp_path}:app")) == 1), "only the one that has the app is left"
     finally:
         hooks.configure({})
@@ -353,7 +361,8 @@ def test_of_conntrackds_words_the_last_are_told(tmp_path: Path) -> None:
     file = tmp_path / "output"
     assert conntrack._end_of(file) == ""
     file.write_bytes(b"x" * 5_000_000 + b"\n\xff no\n")
-    assert conntrack._end_of(file).endswith("\n\ufffd no\n") and len(conntrack._end_of(file)) <= 4096
+    assert conntrack._end_of(file).endswith("\n\ufffd no\n")
+    assert len(conntrack._end_of(file)) <= 4096
 
 
 # pppd -------------------------------------------------------------------------------------------------------
@@ -366,5 +375,6 @@ def test_a_log_without_end_keeps_nobody_waiting(tmp_path: Path) -> None:
     run = Pppd(Connection("fibre", "lo", "hotel", "geheim"), str(program), tmp_path)
     run.start()
     assert within(60, lambda: not run.read())
-    assert run.log.fault == "pppd was killed because it flooded its log." and run.code is not None
+    assert run.log.fault == "pppd was killed because it flooded its log."
+    assert run.code is not None
     assert len(run._rest) <= pppd.LONGEST_LOG_LINE

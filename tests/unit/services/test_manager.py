@@ -41,10 +41,11 @@ class Link:
 
 
 def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
-    cluster, link = world.a.service._cluster, Link()
+    cluster = world.a.agent.cluster
+    link = Link()
     cluster.config = replace(cluster.config, **config)
     client = ServicesClient(None, lambda *_: None)
-    return ServicesManager(cluster, world.a.service._rpc, link, client), link  # type: ignore[arg-type]
+    return ServicesManager(cluster, world.a.agent.rpc, link, client), link  # type: ignore[arg-type]
 
 
 def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -> None:
@@ -52,8 +53,11 @@ def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -
     side.set_up(tell_loop=False)
     side.look()
     status = side.status()
-    assert status is not None and status["conntrack"] == {"state": "absent"} and not side.alarm_status()
-    assert not link.runs and link.asked == []
+    assert status is not None
+    assert status["conntrack"] == {"state": "absent"}
+    assert not side.alarm_status()
+    assert not link.runs
+    assert link.asked == []
 
 
 def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
@@ -61,7 +65,8 @@ def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
     Path(side._cluster.config.state_dir, "conntrackd").mkdir()  # it has run here
     side.set_up(tell_loop=False)
     (alarm,) = side.alarm_status()
-    assert alarm["key"] == "conntrack" and "apt-get install conntrackd" in alarm["remedy"]
+    assert alarm["key"] == "conntrack"
+    assert "apt-get install conntrackd" in alarm["remedy"]
 
 
 @pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
@@ -75,7 +80,8 @@ def test_where_nothing_follows_the_role_nothing_is_said(world: World) -> None:
     side, link = side_of(world, conntrack="")
     side.set_up(tell_loop=False)
     side.look()
-    assert side.status() is None and not link.runs
+    assert side.status() is None
+    assert not link.runs
 
 
 def test_the_process_runs_as_long_as_there_is_something_to_do(world: World) -> None:
@@ -83,7 +89,8 @@ def test_the_process_runs_as_long_as_there_is_something_to_do(world: World) -> N
     side.set_up(tell_loop=False)
     side.look()
     status = side.status()
-    assert status is not None and status["conntrack"] == {"state": "running"}
+    assert status is not None
+    assert status["conntrack"] == {"state": "running"}
     side.set_up(tell_loop=False)
     assert link.runs and link.asked == ["configure", "look"], "set up once"
     side._cluster.config = replace(side._cluster.config, conntrack="")
@@ -97,11 +104,14 @@ def test_a_process_that_hangs_keeps_the_agent_from_starting_for_a_moment_only(wo
     link.hangs = True
     side.begin()
     status = side.status()
-    assert status is not None and "within 1.0 s" in status["problem"]
+    assert status is not None
+    assert "within 1.0 s" in status["problem"]
     link.hangs = False
     side.set_up(tell_loop=False)
     status = side.status()
-    assert status is not None and not status["problem"] and link.asked == ["configure", "configure"]
+    assert status is not None
+    assert not status["problem"]
+    assert link.asked == ["configure", "configure"]
 
 
 def test_a_process_that_hangs_for_long_is_started_again(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -118,7 +128,8 @@ def test_a_process_that_hangs_for_long_is_started_again(world: World, monkeypatc
     link.hangs = False
     side.set_up(tell_loop=False)
     side.look()
-    assert link.runs and link.asked[-2:] == ["configure", "look"]
+    assert link.runs
+    assert link.asked[-2:] == ["configure", "look"]
 
 
 def test_a_missing_port_is_no_alarm_of_the_services(world, monkeypatch):

@@ -21,7 +21,8 @@ class Recorder:
     """A participant that notes its steps where all do."""
 
     def __init__(self, name: str, steps: list[str]) -> None:
-        self.name, self.steps = name, steps
+        self.name = name
+        self.steps = steps
 
     def configure(self, setup: Mapping[str, Any]) -> None: ...
     def stop_now(self) -> None: ...
@@ -84,7 +85,10 @@ class Noting:
     """A participant that writes down its steps, and hangs in some until it is stopped."""
 
     def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
-        self.name, self.log, self.hangs, self.fails = name, log, hangs, fails
+        self.name = name
+        self.log = log
+        self.hangs = hangs
+        self.fails = fails
         self.freed = threading.Event()
 
     def configure(self, setup: Any) -> None:
@@ -155,7 +159,8 @@ def test_one_that_fails_or_hangs_stops_nothing_and_is_told() -> None:
     assert within(10, lambda: ("fails", "before_active") in failed and "good before_active" in log)
     conductor.want(Stage.PASSIVE, 2)
     assert within(10, lambda: (Stage.PASSIVE, 2) in reached)
-    assert "hangs stop_now" in log and log.index("hangs stop_now") < log.index("hangs after_passive")
+    assert "hangs stop_now" in log
+    assert log.index("hangs stop_now") < log.index("hangs after_passive")
 
 
 def test_steps_of_a_role_that_has_gone_meanwhile_are_not_done_any_more() -> None:
@@ -171,7 +176,8 @@ def test_steps_of_a_role_that_has_gone_meanwhile_are_not_done_any_more() -> None
     assert within(10, lambda: "stop_now" in log)
     hangs.freed.set()
     assert within(10, lambda: (Stage.PASSIVE, 3) in reached)
-    assert "hangs after_active" not in log and "hangs after_passive" in log
+    assert "hangs after_active" not in log
+    assert "hangs after_passive" in log
 
 
 def test_what_is_stopped_at_once_is_begun_again_when_the_agent_says_so() -> None:
@@ -203,7 +209,8 @@ def test_what_is_wanted_again_at_once_after_a_stop_is_begun_again() -> None:
 def test_who_stops_everything_waits_for_who_does_so_already() -> None:
     log: list[str] = []
     slow = Noting("slow", log)
-    stopping, goes_on = threading.Event(), threading.Event()
+    stopping = threading.Event()
+    goes_on = threading.Event()
 
     def stop_now() -> None:
         stopping.set()
@@ -227,7 +234,8 @@ def test_who_stops_everything_waits_for_who_does_so_already() -> None:
 
 def test_a_hook_that_hangs_keeps_no_service_running_and_nobody_from_looking_after_the_others() -> None:
     log: list[str] = []
-    service, hook = Noting("service", log), Noting("hook", log, hangs="after_passive")
+    service = Noting("service", log)
+    hook = Noting("hook", log, hangs="after_passive")
     hook.stop_now = lambda: None  # type: ignore[method-assign]
     looked = threading.Semaphore(0)
     service.tick = lambda now_s: looked.release()  # type: ignore[method-assign]
@@ -241,7 +249,8 @@ def test_a_hook_that_hangs_keeps_no_service_running_and_nobody_from_looking_afte
     assert within(10, lambda: "service after_passive" in log and "hook after_passive" in log)
     while looked.acquire(blocking=False):
         pass
-    assert looked.acquire(timeout=10) and (Stage.PASSIVE, 2) not in reached
+    assert looked.acquire(timeout=10)
+    assert (Stage.PASSIVE, 2) not in reached
     hook.freed.set()
 
 

@@ -64,26 +64,33 @@ def test_only_the_other_gateways_own_packets_go_this_way(tmp_path: Path) -> None
         'iifname "sync0" oifname != "sync0" ip saddr 10.99.0.2 accept',
         'oifname "sync0" iifname != "sync0" ip daddr 10.99.0.2 ct state established,related accept',
     ]
-    assert 'oifname "sync0" drop' in active and 'iifname "sync0" drop' in active
+    assert 'oifname "sync0" drop' in active
+    assert 'iifname "sync0" drop' in active
     assert [line for line in active if "masquerade" in line] == ['oifname != "sync0" ip saddr 10.99.0.2 masquerade']
     passive = rules(PassiveInternetConfig.parsed(setup(tmp_path)), active=False)
-    assert "masquerade" not in passive and "accept\n" not in passive.replace("policy accept;\n", "")
+    assert "masquerade" not in passive
+    assert "accept\n" not in passive.replace("policy accept;\n", "")
 
 
 def test_the_way_out_follows_the_role(tmp_path: Path, kernel: Kernel) -> None:
     way = PassiveInternet()
     way.configure(setup(tmp_path))
-    assert not kernel.route and not kernel.table and (tmp_path / "marker").exists()
+    assert not kernel.route
+    assert not kernel.table
+    assert (tmp_path / "marker").exists()
     way.after_passive()
     assert kernel.route == "default via 10.99.0.2 dev sync0 src 10.99.0.1 metric 20000 proto 73"
     assert "masquerade" not in kernel.table
     way.before_active()
-    assert not kernel.route and not kernel.table
+    assert not kernel.route
+    assert not kernel.table
     way.after_active()
-    assert not kernel.route and "masquerade" in kernel.table
+    assert not kernel.route
+    assert "masquerade" in kernel.table
     way.before_passive()
     way.after_passive()
-    assert kernel.route and "masquerade" not in kernel.table
+    assert kernel.route
+    assert "masquerade" not in kernel.table
 
 
 def test_it_ends_at_once_and_no_late_step_brings_it_back(tmp_path: Path, kernel: Kernel) -> None:
@@ -92,10 +99,12 @@ def test_it_ends_at_once_and_no_late_step_brings_it_back(tmp_path: Path, kernel:
     way.before_active()
     way.after_active()
     way.stop_now()
-    assert not kernel.table and not kernel.route
+    assert not kernel.table
+    assert not kernel.route
     way.after_active()
     way.tick(1000)
-    assert not kernel.table and not kernel.route
+    assert not kernel.table
+    assert not kernel.route
     way.after_passive()
     assert kernel.route
 
@@ -106,7 +115,8 @@ def test_what_somebody_removes_comes_back(tmp_path: Path, kernel: Kernel) -> Non
     way.after_passive()
     kernel.route = kernel.table = ""
     way.tick(1000)
-    assert kernel.route and kernel.table
+    assert kernel.route
+    assert kernel.table
 
 
 def test_switched_off_nothing_is_left(tmp_path: Path, kernel: Kernel) -> None:
@@ -116,7 +126,9 @@ def test_switched_off_nothing_is_left(tmp_path: Path, kernel: Kernel) -> None:
     kernel.table = "left by an agent that was killed"
     another = PassiveInternet()
     another.configure({"marker": str(tmp_path / "marker")})
-    assert not kernel.route and not kernel.table and not (tmp_path / "marker").exists()
+    assert not kernel.route
+    assert not kernel.table
+    assert not (tmp_path / "marker").exists()
     assert another.status()["state"] == "off"
 
 
@@ -133,7 +145,8 @@ def test_whether_the_outside_answers_is_said_(tmp_path: Path, kernel: Kernel) ->
         assert way.status()["through_peer"] is False
     assert look(way, 200) == "unreachable"
     shown = way.status()
-    assert (shown["host"], shown["port"]) == ("127.0.0.1", port) and shown["problem"]
+    assert (shown["host"], shown["port"]) == ("127.0.0.1", port)
+    assert shown["problem"]
     way.before_active()
     way.after_active()
     assert way.status()["state"] == "lending"

@@ -164,7 +164,8 @@ def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path
     assert runs(firmware) == ["both"]
     firmware.after_passive()
     firmware.tick(boot_time_s())
-    assert runs(firmware) == ["both"] and not processes(f"{tmp_path}:late")
+    assert runs(firmware) == ["both"]
+    assert not processes(f"{tmp_path}:late")
 
 
 def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
@@ -185,12 +186,14 @@ def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
         now += 2 ** (again - 1)
         firmware.tick(now)
     [alarm] = firmware.status()["alarms"]
-    assert "exited with status 1" in alarm["text"] and alarm["remedy"]
+    assert "exited with status 1" in alarm["text"]
+    assert alarm["remedy"]
 
 
 def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServices, tmp_path: Path) -> None:
     """The agent is silent while a start is under way: it ends, and no other one begins."""
-    started, stopped = tmp_path / "started", tmp_path / "stopped"
+    started = tmp_path / "started"
+    stopped = tmp_path / "stopped"
     configure(
         firmware,
         tmp_path,
@@ -216,10 +219,13 @@ def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServic
     assert within(10, started.exists)
     firmware.stop_now()
     thread.join(30)
-    assert refused and runs(firmware) == [] and within(10, stopped.exists)
+    assert refused
+    assert runs(firmware) == []
+    assert within(10, stopped.exists)
     assert within(10, lambda: all(one.code() is not None for one in firmware._loose))
     firmware.tick(boot_time_s())
-    assert runs(firmware) == [] and not processes(f"{tmp_path}:next")
+    assert runs(firmware) == []
+    assert not processes(f"{tmp_path}:next")
 
 
 def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
@@ -236,7 +242,8 @@ def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_p
         firmware.tick(0.0)
         return bool(firmware.status()["services"][0]["problem"])
 
-    assert within(10, died) and within(10, lambda: not processes(f"{tmp_path}:x"))
+    assert within(10, died)
+    assert within(10, lambda: not processes(f"{tmp_path}:x"))
     (tmp_path / "end").unlink()
     child.unlink()
     firmware.after_active()
@@ -258,9 +265,11 @@ def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
     }
     configure(firmware, tmp_path, stated)
     firmware.tick(boot_time_s())
-    assert not flag.exists() and runs(firmware) == []
+    assert not flag.exists()
+    assert runs(firmware) == []
     firmware.after_active()
-    assert flag.exists() and runs(firmware) == ["x"]
+    assert flag.exists()
+    assert runs(firmware) == ["x"]
     firmware.before_passive()
     assert not flag.exists()
 
@@ -277,14 +286,16 @@ def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_
     with pytest.raises(CommandFailed, match="could not be stopped"):
         firmware.before_passive()
     [alarm] = firmware.status()["alarms"]
-    assert "is still running on the passive gateway" in alarm["text"] and "busy" in alarm["text"]
+    assert "is still running on the passive gateway" in alarm["text"]
+    assert "busy" in alarm["text"]
 
 
 # Hooks ------------------------------------------------------------------------------------------------------
 
 
 def test_hooks_are_called_in_order_with_what_they_are_to_know_and_without_privileges(tmp_path: Path) -> None:
-    hooks, notes = Hooks(Transition("because", 7), Runner()), tmp_path / "notes"
+    hooks = Hooks(Transition("because", 7), Runner())
+    notes = tmp_path / "notes"
     words = f'echo {{}} $HSMX_CLUSTER_ROLE $HSMX_CLUSTER_TERM "$HSMX_CLUSTER_REASON" >> {notes}'
 
     def hook(name: str, order: int) -> dict[str, Any]:
@@ -298,7 +309,8 @@ def test_hooks_are_called_in_order_with_what_they_are_to_know_and_without_privil
     hooks.before_passive()
     assert notes.read_text() == "first active 7 because\nlast active 7 because\n"
     [alarm] = hooks.status()["alarms"]
-    assert alarm["key"] == "hook_after_active_broken" and alarm["remedy"]
+    assert alarm["key"] == "hook_after_active_broken"
+    assert alarm["remedy"]
 
 
 # The process ------------------------------------------------------------------------------------------------
@@ -338,7 +350,8 @@ def test_the_process_does_as_the_agent_says_and_ends_everything_with_it(link: Se
     for _ in range(3):
         hand.pet(boot_time_s())
     assert hand.go(BEFORE_PASSIVE, "why", term)
-    assert stages(hand) == [events.ServicesReady(term, True)] and not processes(f"{tmp_path}:x")
+    assert stages(hand) == [events.ServicesReady(term, True)]
+    assert not processes(f"{tmp_path}:x")
     hand.go(ACTIVE, "why", term)
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
@@ -391,7 +404,8 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         {"name": name, "every_s": 0.1, "limit_s": 20.0, "number": number} for number, name in ((4, "fine"), (5, "poor"))
     ]
     runner = Runner()
-    hooks, checks = Hooks(Transition("because", 7), runner), Checks(runner)
+    hooks = Hooks(Transition("because", 7), runner)
+    checks = Checks(runner)
     hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
     checks.configure({"owner": str(tmp_path), "checks": looks, "runner": command})
     try:
@@ -468,7 +482,8 @@ def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
 
 
 def test_a_check_that_is_a_command(tmp_path: Path) -> None:
-    checks, flag = Checks(Runner()), tmp_path / "flag"
+    checks = Checks(Runner())
+    flag = tmp_path / "flag"
     command = ["/usr/bin/test", "-e", str(flag)]
     checks.configure({"checks": [{"name": "flag", "every_s": 0.1, "command": command, "moves_role": True}]})
     assert within(20, lambda: checks.status()["checks"][0]["state"] == "bad")

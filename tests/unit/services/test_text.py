@@ -35,7 +35,8 @@ def said(**told: Any) -> services_words.ServicesWords:
 def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> None:
     found = said(conntrack={**TRACKING, **changes})
     (row,) = found.rows
-    assert (row.kind, row.name) == (kind, "Guests' connections") and words in row.text
+    assert (row.kind, row.name) == (kind, "Guests' connections")
+    assert words in row.text
     assert bool(found.remedy) is (kind == "warn")
     assert found.kind == ("warn" if kind == "warn" else "ok")
 
@@ -53,7 +54,8 @@ def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> N
 def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
     found = said(passive_internet={**WAY, **changes})
     (row,) = found.rows
-    assert row.kind == kind and words in row.text
+    assert row.kind == kind
+    assert words in row.text
     assert bool(found.remedy) is (kind == "warn")
 
 
@@ -66,4 +68,5 @@ def test_what_is_switched_off_is_not_spoken_of() -> None:
 def test_a_service_that_does_not_run_comes_first() -> None:
     service = {"name": "dhcp", "state": "failed", "wanted": True, "problem": "it ended", "since_s": 1.0}
     found = said(services=[service], conntrack={**TRACKING, "state": "absent"})
-    assert found.kind == "bad" and "service" in found.text
+    assert found.kind == "bad"
+    assert "service" in found.text

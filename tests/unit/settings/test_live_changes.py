@@ -11,11 +11,13 @@ from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable
 from flask_hsmx_cluster.heartbeat import topology
 from flask_hsmx_cluster.heartbeat.transport import UdpEnds
 from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import World
 
 pytestmark = pytest.mark.slow
 
-FORMER, NEW = ("10.9.0.{}", "10.8.0.{}"), ("10.7.0.{}", "10.6.0.{}")
+FORMER = ("10.9.0.{}", "10.8.0.{}")
+NEW = ("10.7.0.{}", "10.6.0.{}")
 
 
 @pytest.fixture
@@ -39,10 +41,10 @@ def change(world: World, name: str, addresses: tuple[str, str]) -> dict[str, Any
 
 
 def links(world: World, name: str) -> list[str]:
-    heads = world.gateways[name].store.heads()
-    assert heads is not None
+    revision_state = world.gateways[name].store.revision_state()
+    assert revision_state is not None
     own = world.gateways[name].store.node_id
-    return [str(link.ends[own].address.ip) for link in heads.applied.settings.links]
+    return [str(link.ends[own].address.ip) for link in revision_state.applied.settings.links]
 
 
 def both_have(world: World, addresses: tuple[str, str]) -> bool:
@@ -51,8 +53,10 @@ def both_have(world: World, addresses: tuple[str, str]) -> bool:
 
 @pytest.mark.parametrize("author", ["A", "B"])
 def test_both_links_change_at_once(world: World, author: str) -> None:
-    assert change(world, author, NEW)["delivered"] and both_have(world, NEW)
-    assert change(world, author, FORMER)["delivered"] and both_have(world, FORMER)
+    assert change(world, author, NEW)["delivered"]
+    assert both_have(world, NEW)
+    assert change(world, author, FORMER)["delivered"]
+    assert both_have(world, FORMER)
 
 
 @pytest.mark.parametrize(
@@ -92,8 +96,8 @@ def test_whatever_message_is_lost_they_come_together(world: World, lost: int) ->
     for name in "AB":
         heartbeat = world.gateways[name].heartbeat
         heartbeat.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
-        world.gateways[name].service.on_peer_revision(heartbeat.revision_of_peer)
-    world.a.service._revisions.deliver()
+        world.gateways[name].agent.get(SettingsSync).on_peer_revision(heartbeat.revision_of_peer)
+    world.a.agent.get(SettingsSync).deliver()
     assert both_have(world, NEW)
     assert not world.a.service.settings()["pending"]
 
@@ -109,10 +113,11 @@ def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_swit
         UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405),
     )
     world.cut = False
-    world.b.service.on_peer_revision(99)
-    world.b.service._revisions.deliver()
+    world.b.agent.get(SettingsSync).on_peer_revision(99)
+    world.b.agent.get(SettingsSync).deliver()
     membership = world.b.heartbeat.membership
-    assert membership is not None and [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
+    assert membership is not None
+    assert [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
 
 
 def test_a_link_over_which_nothing_passes_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

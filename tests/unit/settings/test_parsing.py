@@ -179,7 +179,8 @@ def test_what_is_not_is_refused_by_line_and_cause(cause: str) -> None:
         with pytest.raises(ChecksFailed) as refused:
             pytest.fail(f"{text} was read as {read(text)}")
         (finding,) = refused.value.findings
-        assert finding.text.startswith(f"Line {len(text.splitlines())}") and cause in finding.text
+        assert finding.text.startswith(f"Line {len(text.splitlines())}")
+        assert cause in finding.text
 
 
 def test_notes_stay_as_they_are() -> None:
@@ -251,7 +252,8 @@ def test_times() -> None:
     assert {
         parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
     } == {200}
-    assert parsing.parse_time("1h 30min", "min") == 90 and parsing.stale_wait("5 min") == 300
+    assert parsing.parse_time("1h 30min", "min") == 90
+    assert parsing.stale_wait("5 min") == 300
     assert parsing.stale_wait("Never") is None
     for text, unit, cause in (
         ("2500ms", "s", "2 or 3"),

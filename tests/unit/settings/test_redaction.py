@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.replication.connections import with_table
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program

@@ -9,27 +9,28 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.settings import revisions
 from flask_hsmx_cluster.settings.model import Advanced, Node, Settings
-from flask_hsmx_cluster.settings.revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
+from flask_hsmx_cluster.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
 
-A, B = "aa" * 16, "bb" * 16
+A = "aa" * 16
+B = "bb" * 16
 KEY = Key(1, b"k" * 32)
 PLAIN = Settings("c" * 32, (Node(A, "A"), Node(B, "B")), (), ())
 
 
-def edit(heads: Heads | None, author: str, hold_s: int, overrules: Revision | None = None) -> Revision:
+def edit(revision_state: RevisionState | None, author: str, hold_s: int, overrules: Revision | None = None) -> Revision:
     changed = replace(PLAIN, advanced=Advanced(boot_hold_s=hold_s))
-    return revisions.draft(heads, changed, author, author[:1], "2026-01-01T00:00:00+00:00", KEY, overrules)
+    return revisions.draft(revision_state, changed, author, author[:1], "2026-01-01T00:00:00+00:00", KEY, overrules)
 
 
 FIRST = edit(None, A, 1)
-BASE = Heads(FIRST, peer_digest=FIRST.digest)
+BASE = RevisionState(FIRST, peer_digest=FIRST.digest)
 
 
-def alone(heads: Heads, revision: Revision) -> Heads:
-    return revisions.apply(revisions.prepare(heads, revision), revision.digest)
+def alone(revision_state: RevisionState, revision: Revision) -> RevisionState:
+    return revisions.apply(revisions.prepare(revision_state, revision), revision.digest)
 
 
 def test_prepare_then_apply_is_idempotent() -> None:
@@ -37,10 +38,12 @@ def test_prepare_then_apply_is_idempotent() -> None:
     prepared = revisions.prepare(BASE, revision)
     assert revisions.prepare(prepared, revision) == prepared
     applied = revisions.apply(prepared, revision.digest)
-    assert applied.applied == revision and applied.lineage == (FIRST.digest,)
+    assert applied.applied == revision
+    assert applied.lineage == (FIRST.digest,)
     assert revisions.apply(applied, revision.digest) == applied
     assert revisions.prepare(applied, revision) == applied
-    assert applied.pending and not revisions.confirmed(applied, revision.digest).pending
+    assert applied.pending
+    assert not revisions.confirmed(applied, revision.digest).pending
 
 
 def test_what_was_not_prepared_is_not_applied() -> None:
@@ -66,61 +69,75 @@ def test_an_edit_of_an_older_revision_is_refused() -> None:
 
 
 def test_the_absent_gateway_gets_the_latest_of_many() -> None:
-    heads = BASE
+    revision_state = BASE
     for hold_s in range(2, 20):
-        heads = alone(heads, edit(heads, A, hold_s))
-    late, verdict = revisions.merge(BASE, revisions.offer(heads), leading=False)
-    assert verdict is OfferVerdict.ADOPTED and late.applied == heads.applied and late.conflict is None
-    _, verdict = revisions.merge(heads, revisions.offer(BASE), leading=True)
+        revision_state = alone(revision_state, edit(revision_state, A, hold_s))
+    late, verdict = revisions.merge(BASE, revisions.offer(revision_state), leading=False)
+    assert verdict is OfferVerdict.ADOPTED
+    assert late.applied == revision_state.applied
+    assert late.conflict is None
+    _, verdict = revisions.merge(revision_state, revisions.offer(BASE), leading=True)
     assert verdict is OfferVerdict.AHEAD
 
 
 @pytest.mark.parametrize("a_leads", [True, False])
 def test_both_edited_the_active_ones_stays_and_nothing_is_lost(a_leads: bool) -> None:
-    a, b = alone(BASE, edit(BASE, A, 2)), alone(BASE, edit(BASE, B, 3))
+    a = alone(BASE, edit(BASE, A, 2))
+    b = alone(BASE, edit(BASE, B, 3))
     merged_a, _ = revisions.merge(a, revisions.offer(b), leading=a_leads)
     merged_b, _ = revisions.merge(b, revisions.offer(a), leading=not a_leads)
     winner, loser = (a, b) if a_leads else (b, a)
-    for heads in (merged_a, merged_b):
-        assert heads.applied == winner.applied and heads.conflict == loser.applied
+    for revision_state in (merged_a, merged_b):
+        assert revision_state.applied == winner.applied
+        assert revision_state.conflict == loser.applied
         with pytest.raises(RevisionRefused):
-            revisions.prepare(heads, edit(heads, A, 4))
+            revisions.prepare(revision_state, edit(revision_state, A, 4))
     # and it stays so when the role moves
     later, verdict = revisions.merge(merged_a, revisions.offer(merged_b), leading=not a_leads)
-    assert verdict is OfferVerdict.SAME and (later.applied, later.conflict) == (merged_a.applied, merged_a.conflict)
+    assert verdict is OfferVerdict.SAME
+    assert (later.applied, later.conflict) == (merged_a.applied, merged_a.conflict)
 
 
 @pytest.mark.parametrize("keep", ["mine", "theirs"])
 def test_choosing_ends_the_conflict_on_both(keep: str) -> None:
-    a, b = alone(BASE, edit(BASE, A, 2)), alone(BASE, edit(BASE, B, 3))
+    a = alone(BASE, edit(BASE, A, 2))
+    b = alone(BASE, edit(BASE, B, 3))
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
     chosen = revisions.chosen(b, keep, B)
     assert chosen.advanced.boot_hold_s == (3 if keep == "mine" else 2)
     end = revisions.draft(b, chosen, B, "B", "", KEY, overrules=b.conflict)
-    for heads in (a, b):
-        assert alone(heads, end).conflict is None
+    for revision_state in (a, b):
+        assert alone(revision_state, end).conflict is None
     delivered, verdict = revisions.merge(a, revisions.offer(alone(b, end)), leading=True)
-    assert verdict is OfferVerdict.ADOPTED and delivered.conflict is None and delivered.applied == end
+    assert verdict is OfferVerdict.ADOPTED
+    assert delivered.conflict is None
+    assert delivered.applied == end
 
 
 def test_unclear_roles_keep_each_its_own() -> None:
-    a, b = alone(BASE, edit(BASE, A, 2)), alone(BASE, edit(BASE, B, 3))
+    a = alone(BASE, edit(BASE, A, 2))
+    b = alone(BASE, edit(BASE, B, 3))
     merged, verdict = revisions.merge(a, revisions.offer(b), leading=None)
-    assert verdict is OfferVerdict.KEPT and merged.applied == a.applied and merged.conflict == b.applied
+    assert verdict is OfferVerdict.KEPT
+    assert merged.applied == a.applied
+    assert merged.conflict == b.applied
 
 
 def test_the_shown_conflict_is_the_latest_of_the_other_gateways_edits() -> None:
     """The active heard of a first edit, the other was edited again before it heard of anything."""
-    a, b = alone(BASE, edit(BASE, A, 2)), alone(BASE, edit(BASE, B, 3))
+    a = alone(BASE, edit(BASE, A, 2))
+    b = alone(BASE, edit(BASE, B, 3))
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
     b = alone(b, edit(b, B, 4))
     latest = b.applied
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, verdict = revisions.merge(a, revisions.offer(b), leading=True)
-    assert verdict is OfferVerdict.SAME and a.conflict == b.conflict == latest
+    assert verdict is OfferVerdict.SAME
+    assert a.conflict == b.conflict == latest
     b, verdict = revisions.merge(b, revisions.offer(a), leading=False)
-    assert verdict is OfferVerdict.SAME and b.conflict == latest
+    assert verdict is OfferVerdict.SAME
+    assert b.conflict == latest
 
 
 def test_signatures() -> None:
@@ -144,8 +161,8 @@ def test_a_number_that_no_heartbeat_can_tell_is_refused() -> None:
 
 
 def test_travels_unchanged() -> None:
-    heads = alone(BASE, edit(BASE, A, 2))
-    assert Offer.from_dict(revisions.offer(heads).to_dict(), [KEY]) == revisions.offer(heads)
+    revision_state = alone(BASE, edit(BASE, A, 2))
+    assert Offer.from_dict(revisions.offer(revision_state).to_dict(), [KEY]) == revisions.offer(revision_state)
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
 
@@ -172,7 +189,7 @@ def test_hostile_offers_raise_typed_errors(junk: Any) -> None:
 @dataclass
 class Side:
     name: str
-    heads: Heads = BASE
+    revision_state: RevisionState = BASE
     edited: list[Revision] = field(default_factory=list)
 
 
@@ -180,61 +197,67 @@ class Pair:
     """Two gateways that edit, lose messages and crash at any step; heads are what is on disk."""
 
     def __init__(self) -> None:
-        self.a, self.b = Side(A), Side(B)
+        self.a = Side(A)
+        self.b = Side(B)
         self.parents: dict[str, tuple[str, str]] = {}
         self.counter = 1
 
     def propose(self, author: Side, other: Side, reached: bool, stop_after: int) -> None:
         """The two phases, cut short after a number of steps."""
-        if author.heads.conflict is not None:
+        if author.revision_state.conflict is not None:
             return
         self.counter += 1
-        self._change(author, other, edit(author.heads, author.name, self.counter % 100 + 1), reached, stop_after)
+        self._change(
+            author, other, edit(author.revision_state, author.name, self.counter % 100 + 1), reached, stop_after
+        )
 
     def resolve(self, author: Side, other: Side, keep: str, reached: bool, stop_after: int) -> None:
-        if author.heads.conflict is None:
+        if author.revision_state.conflict is None:
             return
-        chosen = revisions.chosen(author.heads, keep, author.name)
-        end = revisions.draft(author.heads, chosen, author.name, "", "", KEY, author.heads.conflict)
+        chosen = revisions.chosen(author.revision_state, keep, author.name)
+        end = revisions.draft(author.revision_state, chosen, author.name, "", "", KEY, author.revision_state.conflict)
         self._change(author, other, end, reached, stop_after)
 
     def _change(self, author: Side, other: Side, revision: Revision, reached: bool, stop_after: int) -> None:
         self.parents[revision.digest] = (revision.parent, revision.merged)
-        author.heads = revisions.prepare(revisions.drop_prepared(author.heads), revision)
+        author.revision_state = revisions.prepare(revisions.drop_prepared(author.revision_state), revision)
         if stop_after == 0:
             return
         if reached:
             try:
-                other.heads = revisions.prepare(other.heads, revision)
+                other.revision_state = revisions.prepare(other.revision_state, revision)
             except RevisionRefused:
-                author.heads = revisions.abort(author.heads, revision.digest)
+                author.revision_state = revisions.abort(author.revision_state, revision.digest)
                 return
         if stop_after == 1:
             return
-        author.heads = revisions.apply(author.heads, revision.digest)
+        author.revision_state = revisions.apply(author.revision_state, revision.digest)
         author.edited.append(revision)
         if stop_after == 2 or not reached:
             return
-        other.heads = revisions.confirmed(revisions.apply(other.heads, revision.digest), revision.digest)
+        other.revision_state = revisions.confirmed(
+            revisions.apply(other.revision_state, revision.digest), revision.digest
+        )
         if stop_after == 3:
             return
-        author.heads = revisions.confirmed(author.heads, revision.digest)
+        author.revision_state = revisions.confirmed(author.revision_state, revision.digest)
 
     def crash(self, side: Side) -> None:
-        side.heads = revisions.drop_prepared(side.heads)
+        side.revision_state = revisions.drop_prepared(side.revision_state)
 
     def sync(self, asker: Side, other: Side, a_leads: bool | None, answered: bool) -> None:
-        offered = revisions.offer(asker.heads)
-        other.heads, _ = revisions.merge(other.heads, offered, self._leads(other, a_leads))
+        offered = revisions.offer(asker.revision_state)
+        other.revision_state, _ = revisions.merge(other.revision_state, offered, self._leads(other, a_leads))
         if answered:
-            answer = revisions.offer(other.heads)
-            asker.heads, _ = revisions.merge(asker.heads, answer, self._leads(asker, a_leads))
+            answer = revisions.offer(other.revision_state)
+            asker.revision_state, _ = revisions.merge(asker.revision_state, answer, self._leads(asker, a_leads))
 
     def _leads(self, side: Side, a_leads: bool | None) -> bool | None:
         return a_leads if a_leads is None or side is self.a else not a_leads
 
     def forebears(self, digest: str) -> set[str]:
-        found, todo = set(), [digest]
+        found = set()
+        todo = [digest]
         while todo:
             one = todo.pop()
             if one and one not in found:
@@ -280,10 +303,12 @@ def test_they_always_come_together_and_no_edit_is_dropped(steps: list[Any], a_le
     for _ in range(2):
         pair.sync(pair.a, pair.b, a_leads, True)
         pair.sync(pair.b, pair.a, a_leads, True)
-    a, b = pair.a.heads, pair.b.heads
+    a = pair.a.revision_state
+    b = pair.b.revision_state
     assert a.applied == b.applied
     assert a.conflict == b.conflict
-    assert not a.pending and not b.pending
+    assert not a.pending
+    assert not b.pending
     kept = pair.forebears(a.applied.digest) | (pair.forebears(a.conflict.digest) if a.conflict else set())
     for revision in (*pair.a.edited, *pair.b.edited):
         assert revision.digest in kept

@@ -14,7 +14,8 @@ from flask_hsmx_cluster.settings import addressing, rules
 from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP, from_dict, to_dict
 from tests.unit.gateways import port
 
-A, B = "aa" * 16, "bb" * 16
+A = "aa" * 16
+B = "bb" * 16
 PORTS = {
     A: [
         port("lan0", "", "10.0.0.1/24", "2001:db8::1/64"),
@@ -211,7 +212,8 @@ def test_timing(changed: Advanced, field: str, key: str) -> None:
 @pytest.mark.parametrize("wait_s", [None, 0, 86400])
 def test_a_gateway_with_older_data_may_wait_for_ever(wait_s: int | None) -> None:
     wanted = replace(GOOD, advanced=Advanced(stale_wait_s=wait_s))
-    assert found(wanted) == {} and from_dict(to_dict(wanted)) == wanted
+    assert found(wanted) == {}
+    assert from_dict(to_dict(wanted)) == wanted
 
 
 def test_longest_heartbeat_with_a_lease_that_fits() -> None:

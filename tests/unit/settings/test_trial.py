@@ -13,11 +13,14 @@ from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.linux import clock
 from flask_hsmx_cluster.settings import trial
+from flask_hsmx_cluster.settings.manager import SettingsManager
+from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import Gateway, Stop, World, deliver, full_disk, hold_s
 
 pytestmark = pytest.mark.slow
 
-FORMER, NEW = 3, 9
+FORMER = 3
+NEW = 9
 Wait = Callable[[float], None]
 
 
@@ -39,7 +42,7 @@ def save(gateway: Gateway, boot_hold_s: int = NEW, **how: Any) -> dict[str, Any]
 
 def tick(*gateways: Gateway) -> None:
     for gateway in gateways:
-        gateway.service.periodic_jobs()[trial.JOB][1]()
+        gateway.jobs()[trial.JOB][1]()
 
 
 def waiting(gateway: Gateway) -> Any:
@@ -48,8 +51,13 @@ def waiting(gateway: Gateway) -> Any:
 
 def agree(world: World, boot_hold_s: int) -> bool:
     deliver(world.a), deliver(world.b)
-    a, b = world.a.store.heads(), world.b.store.heads()
-    assert a and b and a.applied == b.applied and not a.conflict and not b.conflict
+    a = world.a.store.revision_state()
+    b = world.b.store.revision_state()
+    assert a
+    assert b
+    assert a.applied == b.applied
+    assert not a.conflict
+    assert not b.conflict
     return hold_s(world.a) == hold_s(world.b) == boot_hold_s
 
 
@@ -57,7 +65,8 @@ def agree(world: World, boot_hold_s: int) -> bool:
 def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, saver: str) -> None:
     answer = save(world.gateways[saver], confirm_within_s=60)
     expected = {"revision": answer["revision"], "left_s": 60, "user": "anna", "on_both": True}
-    assert expected.items() <= waiting(world.a).items() and waiting(world.a) == waiting(world.b)
+    assert expected.items() <= waiting(world.a).items()
+    assert waiting(world.a) == waiting(world.b)
     wait(59)
     tick(world.a, world.b)
     assert hold_s(world.a) == hold_s(world.b) == NEW
@@ -65,11 +74,12 @@ def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, sav
     tick(world.a, world.b)
     assert hold_s(world.a) == hold_s(world.b) == FORMER
     for gateway in (world.a, world.b):
-        assert gateway.event_kinds().count("settings_reverted") == 1 and waiting(gateway) is None
-        assert gateway.service._settings.trials.status()["reverted"]["revision"] == answer["revision"]
+        assert gateway.event_kinds().count("settings_reverted") == 1
+        assert waiting(gateway) is None
+        assert gateway.agent.get(SettingsManager).trials.status()["reverted"]["revision"] == answer["revision"]
         newest = gateway.service.revisions()["revisions"][0]
         assert (newest["automatic"], newest["user"]) == (True, "")
-        assert gateway.service.periodic_jobs()[trial.JOB][0]() == trial.DORMANT_S
+        assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_S
     with pytest.raises(RequestRefused, match="is up"):
         world.b.service.confirm_settings(answer["revision"])
 
@@ -106,14 +116,14 @@ def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
     monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
     tick(world.restart("B"))
     assert hold_s(world.b) == FORMER
-    assert world.b.service._settings.trials.status()["reverted"] is None, "or its note would stay for a day"
+    assert world.b.agent.get(SettingsManager).trials.status()["reverted"] is None, "or its note would stay for a day"
 
 
 def test_news_about_the_first_change_does_not_end_the_trial_of_the_second(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     save(world.a, confirm_within_s=60)
-    sync = world.a.service._revisions
+    sync = world.a.agent.get(SettingsSync)
     change_to = sync._change_to
 
     def confirm_first(revision: Any) -> Any:
@@ -146,7 +156,8 @@ def test_a_gateway_that_was_dead_asks_before_it_reverts(world: World, wait: Wait
     assert hold_s(world.a) == NEW
     world.cut = False
     tick(world.a)
-    assert waiting(world.a) is None and agree(world, 10 if later_change else NEW)
+    assert waiting(world.a) is None
+    assert agree(world, 10 if later_change else NEW)
 
 
 def test_a_passive_gateway_leaves_it_to_an_active_one_that_it_hears_but_cannot_ask(
@@ -166,10 +177,12 @@ def test_a_passive_gateway_leaves_it_to_an_active_one_that_it_hears_but_cannot_a
 
 @pytest.mark.parametrize("message", range(1, 6))
 def test_the_saving_agent_may_die_at_any_step(world: World, wait: Wait, message: int) -> None:
-    tap, world.tap = world.tap, Stop(message, delivered=True)
+    tap = world.tap
+    world.tap = Stop(message, delivered=True)
     with pytest.raises(Stop.Died):
         save(world.a, confirm_within_s=60)
-    world.tap, world.cut = tap, True
+    world.tap = tap
+    world.cut = True
     wait(100)
     tick(world.b)
     assert hold_s(world.b) == FORMER
@@ -184,12 +197,13 @@ def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> N
     world.cut = False
     wait(20)
     tick(world.a), deliver(world.a)
-    assert waiting(world.a)["on_both"] and waiting(world.b)["left_s"] == 40
+    assert waiting(world.a)["on_both"]
+    assert waiting(world.b)["left_s"] == 40
     assert world.b.service.settings()["user"] == world.b.store.events()[0]["user"] == "anna"
 
 
 def test_a_peer_without_trials_gets_the_way_back_as_a_revision(world: World, wait: Wait) -> None:
-    del world.b.service._rpc._handlers["trial"]
+    del world.b.agent.rpc._handlers["trial"]
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
     tick(world.a)
@@ -228,9 +242,10 @@ def test_a_way_back_that_fails_is_an_alarm_and_is_tried_seldom(world: World, wai
     with full_disk(world.a.store), pytest.raises(ClusterError):
         tick(world.a)
     assert "settings_not_reverted" in {alarm["key"] for alarm in world.a.service.status()["alarms"]}
-    assert world.a.service.periodic_jobs()[trial.JOB][0]() == trial.DORMANT_S
+    assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_S
     tick(world.a)
-    assert agree(world, FORMER) and not list(world.a.service._settings.trials.alarms())
+    assert agree(world, FORMER)
+    assert not list(world.a.agent.get(SettingsManager).trials.alarms())
 
 
 def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wait) -> None:
@@ -247,7 +262,8 @@ def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wa
 def test_undo_now(world: World) -> None:
     save(world.a, confirm_within_s=60)
     world.b.service.revert_settings()
-    assert agree(world, FORMER) and waiting(world.a) is None
+    assert agree(world, FORMER)
+    assert waiting(world.a) is None
     with pytest.raises(RequestRefused, match="No settings are waiting"):
         world.a.service.confirm_settings()
 
@@ -255,7 +271,7 @@ def test_undo_now(world: World) -> None:
 @pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
 def test_an_unreadable_trial_of_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
     with pytest.raises(ClusterError, match="cannot be read"):
-        world.a.service._rpc.ask("trial", **junk)
+        world.a.agent.rpc.ask("trial", **junk)
 
 
 def test_a_dry_run_changes_nothing(world: World) -> None:
@@ -270,10 +286,11 @@ def test_going_back_restores_a_password_that_is_never_shown(world: World) -> Non
         line = {"name": "dsl", "port": "lan0", "user": "hotel", "password": password}
         number = world.a.service.propose({**held["settings"], "pppoe": [line]}, held["revision"])["revision"]
     listed = world.b.service.revisions(limit=2)
-    assert listed["more"] and "secret" not in str(listed)
+    assert listed["more"]
+    assert "secret" not in str(listed)
     assert [line["label"] for line in listed["revisions"][0]["differences"]] == ["Password of dsl"]
     assert world.b.service.restore_revision(number - 1)["revision"] == number + 1
-    assert world.a.store.heads().applied.settings.pppoe[0].password == "first secret"
+    assert world.a.store.revision_state().applied.settings.pppoe[0].password == "first secret"
 
 
 def test_a_revision_with_other_gateways_is_not_restored(world: World) -> None:

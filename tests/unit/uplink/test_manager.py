@@ -11,12 +11,12 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.linux.injection import CannotInject
+from flask_hsmx_cluster.networks.config import Network
 from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
-from flask_hsmx_cluster.settings.model import Network
 from flask_hsmx_cluster.uplink import manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
 from flask_hsmx_cluster.uplink.model import Step, Trace
-from tests.unit.linux.test_address_lease import GOOD
+from tests.unit.settings.test_rules import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
 WORKING = (Step.CARRIER, Step.ROUTER, Step.ROUTE, Step.FORWARD, Step.NAT, Step.REPLY, Step.TCP)
@@ -32,9 +32,13 @@ class Gateway:
     """A manager, with the cluster, the kernel and the peer around it."""
 
     def __init__(self, role, settings=SETTINGS):
-        self.role, self.settings = role, settings
-        self.result, self.dead_ports = failing(), set()
-        self.is_ill, self.repaired, self.peer = False, [], None
+        self.role = role
+        self.settings = settings
+        self.result = failing()
+        self.dead_ports = set()
+        self.is_ill = False
+        self.repaired = []
+        self.peer = None
         self.restart()
 
     def restart(self):
@@ -45,7 +49,7 @@ class Gateway:
         )
         cluster = SimpleNamespace(
             role=lambda: self.role,
-            heads=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
+            revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
             node_id="",
             heartbeat=heartbeat,
             store=SimpleNamespace(record=lambda *event: None),
@@ -75,8 +79,10 @@ class Gateway:
 
 class Pair:
     def __init__(self):
-        self.a, self.b = Gateway("active"), Gateway("passive")
-        self.a.peer, self.b.peer = self.b, self.a
+        self.a = Gateway("active")
+        self.b = Gateway("passive")
+        self.a.peer = self.b
+        self.b.peer = self.a
         self.now = 1000.0
         self.firmware = SimpleNamespace(services=(), hooks=())
         self.was_ill = False
@@ -153,7 +159,9 @@ def test_a_site_without_a_way_for_test_packets_has_no_alarm_and_says_so(pair, re
 
 def test_a_portal_that_is_switched_on_later_is_no_fault(pair):
     pair.run()
-    pair.a.result, pair.b.result = PORTAL, failing(Step.FORWARD)  # without an address it captures nothing
+    # without an address it captures nothing
+    pair.a.result = PORTAL
+    pair.b.result = failing(Step.FORWARD)
     pair.run()
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
@@ -162,7 +170,8 @@ def test_a_portal_that_is_switched_on_later_is_no_fault(pair):
 
 def test_a_web_proxy_that_is_switched_on_later_is_no_fault_and_hides_no_other(pair):
     pair.run()
-    pair.a.result, pair.b.result = replace(failing(), captures_web=True), failing(Step.TCP)
+    pair.a.result = replace(failing(), captures_web=True)
+    pair.b.result = failing(Step.TCP)
     del pair.a.result.results[Step.TCP]
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
@@ -206,7 +215,8 @@ def test_a_fault_that_follows_the_role_moves_it_once(pair):
     pair.a.result = failing(Step.FORWARD)
     pair.run()
     pair.fail_over()
-    pair.a.result, pair.b.result = failing(), failing(Step.FORWARD)
+    pair.a.result = failing()
+    pair.b.result = failing(Step.FORWARD)
     pair.run(1)
     pair.was_ill = False
     pair.run(1000)
@@ -275,7 +285,8 @@ def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, 
     for _ in range(2):
         pair.fail_over()
         active, passive = (pair.a, pair.b) if pair.a.role == "active" else (pair.b, pair.a)
-        active.result, passive.result = failing(), failing(step)
+        active.result = failing()
+        passive.result = failing(step)
         pair.run()
         assert passive.proof().holds
         assert not pair.a.alarms() + pair.b.alarms()

@@ -17,7 +17,8 @@ from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin, DataVerbs
 from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob, event
 from tests.waiting import within
 
-A, B = "a" * 32, "b" * 32
+A = "a" * 32
+B = "b" * 32
 NODES = (SimpleNamespace(node_id=A, name="gw-a"), SimpleNamespace(node_id=B, name="gw-b"))
 FOLLOWING = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
 COMPARED = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
@@ -148,7 +149,8 @@ class Wire:
 
 class Two:
     def __init__(self, active: str = A) -> None:
-        self.wire, self.events = Wire(), []
+        self.wire = Wire()
+        self.events = []
         self.link = {A: Link(0), B: Link(2)}
         self.admin = {node: self._admin(node, active) for node in (A, B)}
         self.verbs = {A: DataVerbs(), B: DataVerbs()}
@@ -157,12 +159,12 @@ class Two:
 
     def _admin(self, node: str, active: str) -> DataAdmin:
         settings = SimpleNamespace(nodes=NODES, peer_of=lambda own: NODES[1] if own == A else NODES[0])
-        heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
+        revision_state = SimpleNamespace(applied=SimpleNamespace(settings=settings))
         cluster: Any = SimpleNamespace(
             node_id=node,
             config=SimpleNamespace(state_dir="/nonexistent"),
             foreign=False,
-            heads=lambda: heads,
+            revision_state=lambda: revision_state,
             role=lambda: "active" if node == active else "passive",
             store=SimpleNamespace(record=lambda *words: self.events.append((node, *words))),
         )
@@ -181,7 +183,9 @@ def two() -> Two:
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
 def test_rows_are_read_where_they_lie(two: Two, asked: str, lies: str) -> None:
     page = two.verbs[asked].quarantine(node=lies, table="public.voucher")
-    assert page["node"] == lies and two.done(lies) == ["quarantine"] and two.done(B if lies == A else A) == []
+    assert page["node"] == lies
+    assert two.done(lies) == ["quarantine"]
+    assert two.done(B if lies == A else A) == []
     assert two.link[lies].asked[-1][1]["names"] == {A: "gw-a", B: "gw-b"}
     assert two.verbs[asked].quarantine_row(7, lies) == {**ROW, "id": 7}
     assert two.verbs[asked].discard([1, 2], lies) == {"discarded": 2}
@@ -191,8 +195,10 @@ def test_rows_are_read_where_they_lie(two: Two, asked: str, lies: str) -> None:
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
 def test_a_change_is_made_on_the_active_gateway_and_marked_where_it_lies(two: Two, asked: str, lies: str) -> None:
     two.verbs[asked].reapply(7, False, lies, "")
-    assert "make" in two.done(A) and "make" not in two.done(B)
-    assert "mark_transactions" in two.done(lies) and [kind for _node, kind, *_rest in two.events] == ["reapplied"]
+    assert "make" in two.done(A)
+    assert "make" not in two.done(B)
+    assert "mark_transactions" in two.done(lies)
+    assert [kind for _node, kind, *_rest in two.events] == ["reapplied"]
 
 
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
@@ -204,7 +210,8 @@ def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(
     verbs = two.verbs[asked]
     verbs.sweep("reapply", lies, upto=5)
     assert within(10, lambda: not verbs.swept(lies)["under_way"])
-    assert {verb for verb in two.done(A) if "make" in verb} == {"make_some"} and "make_some" not in two.done(B)
+    assert {verb for verb in two.done(A) if "make" in verb} == {"make_some"}
+    assert "make_some" not in two.done(B)
     assert two.link[lies].marked == [1, 2], "the second one fitted in the second pass"
     assert two.events == [(lies, "reapplied", "info", "Quarantined changes applied again: 2", ())]
 
@@ -228,7 +235,8 @@ def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypa
     two.wire.cut = True
     two.verbs[B].sweep("reapply", B, upto=5)
     assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
-    assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer." and two.link[B].marked == []
+    assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer."
+    assert two.link[B].marked == []
     failed = ("reapplied", "warning", "Quarantined changes applied again: 0; the action then failed")
     assert within(10, lambda: [words[1:4] for words in two.events[-1:]] == [failed])
 
@@ -250,7 +258,8 @@ def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
     two.wire.handlers[A]["data_apply_some"] = lambda _sender, _told: answer
     two.verbs[B].sweep("reapply", B, upto=5)
     assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
-    assert two.verbs[B].swept(B)["error"] and two.link[B].marked == []
+    assert two.verbs[B].swept(B)["error"]
+    assert two.link[B].marked == []
 
 
 @pytest.mark.parametrize("lies", [A, B])
@@ -363,7 +372,9 @@ def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
     two.link[A].conflict = DataConflict("It was changed.", kind="changed", present={"id": "1"}, seen="f" * 64)
     with pytest.raises(DataConflict) as caught:
         two.verbs[A].reapply(7, False, B, "")
-    assert caught.value.present == {"id": "1"} and two.link[B].marked == [] and two.events == []
+    assert caught.value.present == {"id": "1"}
+    assert two.link[B].marked == []
+    assert two.events == []
 
 
 def test_overwriting_says_which_row_was_seen(two: Two) -> None:
@@ -389,7 +400,10 @@ def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
     admin.ask_peer()
     assert [(one["name"], one["waiting"]) for one in admin.quarantine_status()] == [("gw-a", 0), ("gw-b", 2)]
     ((key, severity, text, remedy),) = admin.alarms()
-    assert severity == "warning" and text.startswith("Changes in quarantine on gw-b: 2.") and remedy and B[:8] in key
+    assert severity == "warning"
+    assert text.startswith("Changes in quarantine on gw-b: 2.")
+    assert remedy
+    assert B[:8] in key
     two.wire.cut = True
     assert "does not answer" in admin.ask_peer() and admin.alarms(), "what was seen last may be so still"
 
@@ -452,7 +466,8 @@ STEP = {"table": "x", "tables_done": 0, "tables": 1, "all_rows": 1, "all_expecte
 
 @pytest.mark.parametrize("whole", [True, False])
 def test_what_a_broken_gateway_answers_breaks_no_page(two: Two, whole: bool) -> None:
-    verbs, handlers = two.verbs[A], two.wire.handlers[B]
+    verbs = two.verbs[A]
+    handlers = two.wire.handlers[B]
 
     def told(verb: str, answer: Any) -> Any:
         handlers[verb] = lambda _sender, _told: answer
@@ -512,8 +527,10 @@ def test_an_answer_without_an_object_is_none(result: object) -> None:
 
 
 def test_the_comparison_runs_on_the_passive_gateway(two: Two) -> None:
-    assert two.verbs[A].verify()["under_way"] and two.verbs[B].verify()["under_way"]
-    assert two.done(A) == [] and two.done(B) == ["verify", "verify"]
+    assert two.verbs[A].verify()["under_way"]
+    assert two.verbs[B].verify()["under_way"]
+    assert two.done(A) == []
+    assert two.done(B) == ["verify", "verify"]
     assert two.verbs[A].verified()["is"] == two.verbs[B].verified()["is"] == id(two.link[B])
 
 

@@ -42,9 +42,11 @@ def test_the_newest_values_are_used_and_shortened() -> None:
 
 
 def test_a_label_is_neither_compared_nor_sent_to_the_released_version() -> None:
-    plain, labelled = scope_of(Shared()), scope_of(Shared(label=("room",)))
+    plain = scope_of(Shared())
+    labelled = scope_of(Shared(label=("room",)))
     assert Scope.from_json(labelled.to_json()).tables[0].label == ("room",)
-    assert labelled.digests() == plain.digests() and labelled.basic().to_json() == plain.basic().to_json()
+    assert labelled.digests() == plain.digests()
+    assert labelled.basic().to_json() == plain.basic().to_json()
 
 
 @pytest.mark.parametrize(("columns", "words"), [(("pin",), "secret"), (("floor",), "no column"), ("room", "tuple")])

@@ -2,7 +2,8 @@ import sqlalchemy as sa
 from alembic import op
 from werkzeug.security import generate_password_hash
 
-revision, down_revision = "1", None
+revision = "1"
+down_revision = None
 
 
 def upgrade():

@@ -1,0 +1,19 @@
+"""Registers the arbiter in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from ..heartbeat.worker_clients import ArbiterClient
+from .config import ArbiterConfig
+from .manager import ArbiterManager
+
+
+def register(agent: Agent) -> None:
+    if agent.config.arbiter:
+        config = ArbiterConfig.from_json(agent.config.arbiter)
+        client = agent.get(ArbiterClient)
+        agent.add(
+            ArbiterManager(
+                config, client, agent.heartbeat.listen_to_children, lambda: agent.cluster.revision_state() is not None
+            )
+        )

@@ -1,0 +1,72 @@
+"""What the heartbeat loop knows at one moment. The agent builds the status from it."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from ...readiness import Proof
+from .status import (
+    AdvertisementStatus,
+    AlarmStatus,
+    PathStatus,
+    PeerStatus,
+    PreferenceStatus,
+    ReadinessStatus,
+    RoleStatus,
+    VirtualIPStatus,
+)
+
+
+class FollowerStatus(TypedDict):
+    """The passive gateway's replication, as the active gateway sees it."""
+
+    streaming: bool
+    caught_up: bool
+    filled: bool
+    lag_bytes: int
+    kept_bytes: int
+    wal_status: str
+    brake_ms: float
+
+
+class StaleDataStatus(TypedDict):
+    """This gateway serves, or waits to serve, although the other gateway may have newer data."""
+
+    in_step_at: str | None
+    waits: bool
+    left_s: float | None
+
+
+class CommitStatus(TypedDict):
+    """Whether commits wait for the other gateway."""
+
+    synchronous: bool
+    wants_synchronous: bool
+    degraded_since_s: float | None
+    follower: FollowerStatus | None
+    stale: StaleDataStatus | None
+
+
+class Snapshot(TypedDict):
+    """``arbiter`` is the arbiter's last reply in the pending decision."""
+
+    node: RoleStatus
+    peer: PeerStatus | None
+    paths: list[PathStatus]
+    virtual_ips: list[VirtualIPStatus]
+    router_advertisements: list[AdvertisementStatus]
+    alarms: list[AlarmStatus]
+    pair_proofs: list[Proof]
+    preference: PreferenceStatus | None
+    data: CommitStatus
+    arbiter: str | None
+    counters: dict[str, int]
+
+
+class Summary(TypedDict):
+    """The part of the status that notifications need. ``alarms`` holds those that are worth one."""
+
+    node: RoleStatus
+    peer: PeerStatus | None
+    readiness: ReadinessStatus
+    alarms: list[AlarmStatus]

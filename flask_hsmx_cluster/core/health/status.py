@@ -1,0 +1,244 @@
+"""The status of a gateway, as the control socket and the REST API carry it. Times ending in ``_s`` are seconds.
+
+A feature adds a :class:`Section` of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, Literal, NotRequired, ParamSpec, TypedDict, TypeVar, get_args
+
+from ...values import named
+from ..rpc.dispatch import mark
+
+Content = TypeVar("Content")
+_Parameters = ParamSpec("_Parameters")
+#: Gateways whose takeovers are counted; each replacement adds one.
+MAX_GATEWAYS = 1000
+RoleName = Literal["standalone", "passive", "active"]
+#: The role of a peer that is not heard is unknown.
+PeerRoleName = Literal["standalone", "passive", "active", "unknown"]
+ProofState = Literal["proven", "failed", "unknown"]
+
+
+class HealthStatus(TypedDict):
+    """One fault of a gateway. ``moves`` says whether it can move the active role."""
+
+    key: str
+    text: str
+    moves: bool
+
+
+class RoleStatus(TypedDict):
+    """This gateway, as its heartbeat loop sees it."""
+
+    role: RoleName
+    since_s: float
+    why: str
+    term: int
+    phase: str
+    phase_text: str
+    maintenance_left_s: float | None
+    health: list[HealthStatus]
+
+
+class NodeStatus(RoleStatus):
+    id: str
+    name: str
+    firmware: str
+    version: str
+    protocol: int
+    agent_up_s: float
+
+
+class PeerStatus(TypedDict):
+    """The other gateway. Its heartbeats do not carry ``firmware`` and ``version``; the agent adds them."""
+
+    id: str
+    name: str
+    role: PeerRoleName
+    heard_ms: float | None
+    patience_ms: int
+    health: list[HealthStatus]
+    maintenance: bool
+    revision: int
+    term: NotRequired[int]
+    firmware: NotRequired[str]
+    version: NotRequired[str]
+
+
+class ActiveStatus(TypedDict):
+    """The active gateway. ``since_s`` is None while the other gateway has not said it."""
+
+    id: str
+    name: str
+    since_s: float | None
+    why: str
+
+
+class PathStatus(TypedDict):
+    name: str
+    kind: str
+    port: str
+    local: str
+    remote: str
+    state: str
+    heard_ms: float | None
+    rtt_ms: float | None
+    loss_percent: float
+    why: str
+
+
+class VirtualIPStatus(TypedDict):
+    address: str
+    port: str
+    held: bool
+    reading: str
+    text: str
+
+
+class AdvertisementStatus(TypedDict):
+    """The IPv6 router advertisements on one port."""
+
+    port: str
+    address: str
+    networks: list[str]
+    since_s: float | None
+    last_s: float | None
+    problem: str
+    other_routers: list[str]
+
+
+class PreferenceStatus(TypedDict):
+    """The preferred gateway, and when it takes over again."""
+
+    node: str
+    name: str
+    delay_s: int
+    failed: int
+    left_s: int | None
+    why: str
+
+
+class AlarmStatus(TypedDict):
+    """A raised alarm. ``cause`` is the key of the root cause that it follows from; version 0.2.0 reports none."""
+
+    key: str
+    severity: str
+    text: str
+    remedy: str
+    since_s: float
+    cause: NotRequired[str | None]
+
+
+class ProofStatus(TypedDict):
+    key: str
+    gateway: str
+    subject: str
+    state: ProofState
+    text: str
+    age_s: float | None
+
+
+class ReadinessStatus(TypedDict):
+    """Whether a failover would work now. Version 0.2.0 reports no ``proofs``."""
+
+    ready: bool
+    reasons: list[str]
+    proofs: NotRequired[list[ProofStatus]]
+
+
+class JobStatus(TypedDict):
+    name: str
+    result: str
+    last_run_s: float | None
+    took_ms: float | None
+    next_run_s: float | None
+
+
+class FailoverResult(TypedDict):
+    """``to`` is the name of the gateway that is active now."""
+
+    took_ms: float
+    to: str
+
+
+class TrialRevision(TypedDict):
+    """A revision of the settings that was saved on trial."""
+
+    revision: int
+    returns_to: int
+    user: str
+
+
+class UnconfirmedRevision(TrialRevision):
+    """``moves_back`` maps each address that a revert would remove to its replacement."""
+
+    left_s: float
+    within_s: int
+    on_both: bool
+    moves_back: dict[str, str]
+
+
+class ClusterStatus(TypedDict):
+    id: str
+    revision: int
+    pending: bool
+    conflict: bool
+    takeovers: NotRequired[int]
+    unconfirmed: NotRequired[UnconfirmedRevision | None]
+    reverted: NotRequired[TrialRevision | None]
+
+
+@named("Status")
+class Status(TypedDict):
+    """What the core reports. Read a feature's part with :meth:`Section.of`."""
+
+    node: NodeStatus
+    peer: PeerStatus | None
+    active: NotRequired[ActiveStatus | None]
+    cluster: ClusterStatus | None
+    paths: list[PathStatus]
+    virtual_ips: list[VirtualIPStatus]
+    router_advertisements: list[AdvertisementStatus]
+    preference: NotRequired[PreferenceStatus | None]
+    alarms: list[AlarmStatus]
+    readiness: ReadinessStatus
+    jobs: list[JobStatus]
+    counters: dict[str, int]
+    next_step: NotRequired[str]
+
+
+class Section(Generic[Content]):
+    """A feature's part of the status. Its ``api.py`` declares it: ``Section[FilesStatus | None]("files")``.
+
+    :param key: its key in the status.
+    :param default: its content while no manager provides it.
+    """
+
+    def __init__(self, key: str, default: Content | None = None) -> None:
+        self.key = key
+        self.default = default
+        SECTIONS[key] = self
+
+    def of(self, status: Mapping[str, Any]) -> Content:
+        """Return this section of a status. An agent of an older version may not report it."""
+        content: Content = status.get(self.key, self.default)
+        return content
+
+    def put(self, status: Any, content: Content) -> None:
+        """Add this section to a status."""
+        status[self.key] = content
+
+    @property
+    def content_type(self) -> object:
+        return get_args(vars(self)["__orig_class__"])[0]
+
+
+#: The declared sections, by key.
+SECTIONS: dict[str, Section[Any]] = {}
+
+
+def provides(section: Section[Content]) -> Callable[[Callable[_Parameters, Content]], Callable[_Parameters, Content]]:
+    """Decorator: this method of a manager returns a section. It takes the heartbeat's snapshot, or nothing."""
+    return mark(section)

@@ -1,0 +1,1 @@
+"""One gateway in its cluster: the agent, its managers and jobs, and its requests to the peer."""

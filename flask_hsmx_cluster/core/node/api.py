@@ -1,0 +1,209 @@
+"""The requests that the core answers: status, events, and the operator's actions on the role."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, TypedDict
+
+from ...decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
+from ...readiness import Evidence
+from ...values import Constraint, between, max_length
+from ..health.events import EventJson
+from ..health.ports import PortJson
+from ..health.status import MAX_GATEWAYS, FailoverResult, Status
+from ..rpc.client import MAX_LINE
+from ..rpc.request import Arguments, ControlRequest, PeerRequest
+from ..rpc.schema import Description
+
+#: Longest maintenance, s.
+MAX_MAINTENANCE_S = 24 * 3600
+#: Longest reason, and longest remedy, of a refusal that becomes an event, characters.
+MAX_REFUSAL = 1000
+#: How long a caller waits for a failover on request, s. The failover first waits for proofs and for data.
+FAILOVER_TIMEOUT_S = 28
+MAX_PROOFS = 2000
+
+EventId = Annotated[int, between(1, 2**62)]
+Force = Annotated[bool, Description("Fail over although the cluster is not ready.")]
+# An empty name passes here: its handler refuses it with a better message.
+_OPERATOR_NAME = Constraint(
+    lambda name: len(name) <= 64 and str.isprintable(name), "a name", {"minLength": 1, "maxLength": 64}
+)
+
+
+# -- from the operator ----------------------------------------------------------------------------------------
+
+
+class GetStatus(ControlRequest[Status], name="status", rest="GET status"):
+    """The status of both gateways."""
+
+
+class PortList(TypedDict):
+    ports: list[PortJson]
+
+
+class ListPorts(ControlRequest[PortList], name="ports", rest="GET ports"):
+    """This gateway's network interfaces."""
+
+
+class EventList(TypedDict):
+    events: list[EventJson]
+
+
+class EventQuery(Arguments):
+    limit: Annotated[int, between(1, 500)] = 100
+    before: EventId | None = None
+
+
+class ListEvents(ControlRequest[EventList], name="events", rest="GET events", query=EventQuery):
+    """List the events, newest first."""
+
+    limit: Annotated[int, between(1, 1000)] = 100
+    before: EventId | None = None
+
+
+class RecordRefusal(ControlRequest[None], name="record_refusal", changes=True):
+    """Record the refusal of a request whose caller already has its reply."""
+
+    why: Annotated[str, max_length(MAX_REFUSAL)]
+    remedy: Annotated[str, max_length(MAX_REFUSAL)]
+
+
+class FailOver(
+    ControlRequest[FailoverResult],
+    name="failover",
+    changes=True,
+    timeout_s=FAILOVER_TIMEOUT_S,
+    rest="POST failover",
+    signal=("failover_requested", "to", "took_ms"),
+):
+    """Fail over.
+
+    An agent of version 0.2.0 refuses the argument ``force``, so it is named only if it is set.
+    """
+
+    force: Force = False
+
+
+class TakeoverResult(TypedDict):
+    by: str
+
+
+class TakeOver(ControlRequest[TakeoverResult], name="take_over", changes=True, rest="POST take-over"):
+    """Take over from a gateway that is silent."""
+
+    by: Annotated[str, _OPERATOR_NAME, Description("The name to record with this decision.")]
+
+
+class MaintenanceResult(TypedDict):
+    on: bool
+    left_s: float
+
+
+class SetMaintenance(
+    ControlRequest[MaintenanceResult],
+    name="maintenance",
+    changes=True,
+    timeout_s=FAILOVER_TIMEOUT_S,
+    rest="POST maintenance",
+):
+    """Switch maintenance on or off.
+
+    An agent of version 0.2.0 refuses the argument ``force``, so it is named only if it is set.
+    """
+
+    on: bool
+    duration_s: Annotated[int, between(60, MAX_MAINTENANCE_S)] = 3600
+    force: Force = False
+
+
+class RestartResult(TypedDict):
+    within_s: float
+
+
+class RestartAgent(ControlRequest[RestartResult], name="restart", changes=True, rest="POST agent/restart"):
+    """Restart the agent; addresses and role stay."""
+
+    within_s: Annotated[int, between(MIN_RESTART_S, MAX_RESTART_S)] = RESTART_S
+
+
+class RepairResult(TypedDict):
+    """``kept`` is the new path of the damaged file."""
+
+    kept: str
+
+
+class RepairStore(ControlRequest[RepairResult], name="repair", changes=True):
+    """Archive a damaged node store, and restart as a standalone gateway."""
+
+
+class RelayedMessage(TypedDict):
+    """``message`` is in base64."""
+
+    message: str
+
+
+class RelayPeerMessage(ControlRequest[RelayedMessage], name="peer", timeout_s=30, relayed=True):
+    """Hand over a sealed request that the web app has received from an address."""
+
+    message: Annotated[str, max_length(MAX_LINE)]
+    address: Annotated[str, max_length(64)]
+
+
+# -- from the other gateway -----------------------------------------------------------------------------------
+
+
+class Ping(PeerRequest[None], name="hello"):
+    """Ask whether the other gateway's agent answers."""
+
+
+class PeerFailOver(PeerRequest[FailoverResult], name="failover", timeout_s=FAILOVER_TIMEOUT_S - 2, repeatable=False):
+    """Have the active gateway fail over."""
+
+    force: bool = False
+
+
+class AnnounceAction(PeerRequest[None], name="expect", timeout_s=0.5):
+    """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
+
+    action: str
+
+
+class AnnounceMaintenance(PeerRequest[None], name="maintenance", timeout_s=1.0):
+    """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
+
+    left_s: Annotated[int, between(0, MAX_MAINTENANCE_S)]
+
+
+@dataclass(frozen=True)
+class ActiveTerm:
+    """``term`` is 0 if the gateway is not active."""
+
+    term: int
+    since_s: Annotated[float, between(0, 1e10)]
+    why: Annotated[str, max_length(500)]
+
+
+class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
+    """Ask since when and why the other gateway is active. Its heartbeats carry only the role."""
+
+
+@dataclass(frozen=True)
+class ProofReport:
+    """A gateway's proofs, for the other one.
+
+    :param role: and ``term``: the proofs count only while the heartbeats name the same.
+    :param takeovers: the known counts by node id.
+    :param declared: the services, hooks and directories that its ``firmware`` declares, in words.
+    """
+
+    role: str
+    term: int
+    evidence: Annotated[tuple[Evidence, ...], max_length(MAX_PROOFS)]
+    takeovers: Annotated[dict[str, Annotated[int, between(0, 2**53)]], max_length(MAX_GATEWAYS)]
+    firmware: str = ""
+    declared: Annotated[tuple[str, ...], max_length(MAX_PROOFS)] = ()
+
+
+class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):
+    """Ask what the other gateway has observed of the parts that a failover depends on."""

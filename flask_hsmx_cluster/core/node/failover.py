@@ -1,0 +1,190 @@
+"""The operator's actions on the role: failover, takeover, maintenance and restart. It also gates the failback."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from ... import user
+from ...agent.cluster import Cluster
+from ...agent.manager import DORMANT_S, Manager
+from ...agent.peer_maintenance import PeerMaintenance
+from ...agent.readiness import ReadinessManager
+from ...agent.scheduler import Periodic
+from ...agent.store.store import NodeStore
+from ...errors import ClusterError, RequestRefused
+from ...heartbeat.interface import HeartbeatService
+from ...linux.clock import Moment
+from ...peer.rpc import PeerRPC
+from ...sentence import Sentence, joined
+from ..health.status import FailoverResult
+from ..rpc.dispatch import handles
+from . import api
+
+FAILBACK_JOB = "preferred gateway"
+FAILBACK_INTERVAL_S = 5.0
+EXPIRY_INTERVAL_S = 60.0
+
+
+class FailoverManager(Manager):
+    """Asks every manager before the role moves on request. The heartbeat loop then moves it.
+
+    :param managers: all managers of the agent.
+    :param exit_process: ends this process without a handover.
+    """
+
+    DORMANT_JOBS = (FAILBACK_JOB,)
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        readiness: ReadinessManager,
+        managers: Sequence[Manager],
+        exit_process: Callable[[], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._readiness = readiness
+        self._managers = managers
+        self._exit_process = exit_process
+        self.peer_maintenance = PeerMaintenance(rpc)
+
+    def start(self) -> None:
+        left_s = min(maintenance_left_s(self._store), api.MAX_MAINTENANCE_S)
+        if left_s > 0:
+            self._heartbeat.restore_maintenance(left_s)
+
+    def periodic_jobs(self) -> Periodic:
+        return {
+            FAILBACK_JOB: (lambda: FAILBACK_INTERVAL_S if self._has_preferred() else DORMANT_S, self._gate_failback),
+            "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
+        }
+
+    # -- failover ---------------------------------------------------------------------------------------------
+
+    @handles(api.FailOver)
+    def fail_over(self, request: api.FailOver) -> FailoverResult:
+        self._cluster.require_revision_state()
+        if self._cluster.role() == "active":
+            self._prepare_failover(request.force)
+            announce_failover(self._rpc)
+            return self._move_role(request.force)
+        if self._cluster.peer() is None:
+            raise RequestRefused(
+                Sentence("There is no other gateway in the cluster."), Sentence("Let it join with a pairing code.")
+            )
+        self._store.attribution.expect("failover")
+        return self._rpc.send(api.PeerFailOver(force=request.force))
+
+    @handles(api.PeerFailOver)
+    def fail_over_for_peer(self, request: api.PeerFailOver) -> FailoverResult:
+        self._prepare_failover(request.force)
+        return self._move_role(request.force)
+
+    def hand_over(self) -> FailoverResult:
+        """Fail over as a step of a procedure that has its own checks, such as leaving."""
+        self._check_handover()
+        self._prepare_handover()
+        return self._move_role(force=False)
+
+    def _prepare_failover(self, force: bool) -> None:
+        """Require the proofs, and let files and rows arrive while this gateway still serves."""
+        self._readiness.require_reachable_peer()  # the other checks would name only the effects of a silent gateway
+        self._check_handover()
+        if force:
+            return
+        self._readiness.require_ready()
+        for manager in self._managers:
+            if not manager.await_delivery():
+                self._readiness.require_ready()
+        self._prepare_handover()
+
+    def _check_handover(self) -> None:
+        for manager in self._managers:
+            manager.check_handover()
+
+    def _prepare_handover(self) -> None:
+        try:
+            for manager in self._managers:
+                manager.prepare_handover()
+        except RequestRefused:
+            self._readiness.require_healthy_peer()  # a dead gateway is not slow
+            raise
+
+    def _move_role(self, force: bool) -> FailoverResult:
+        self._store.attribution.expect("failover")
+        return self._heartbeat.fail_over(force)
+
+    # -- the other actions ------------------------------------------------------------------------------------
+
+    @handles(api.TakeOver)
+    def take_over(self, request: api.TakeOver) -> api.TakeoverResult:
+        """End the wait for a gateway that is not heard but may still serve."""
+        operator = request.by.strip()
+        if not operator:
+            raise RequestRefused(Sentence("A name is missing."), Sentence("Enter your name. It is recorded."))
+        self._store.attribution.expect("take_over")
+        self._heartbeat.take_over(operator)
+        return {"by": operator}
+
+    @handles(api.RestartAgent)
+    def restart_agent(self, request: api.RestartAgent) -> api.RestartResult:
+        """End this agent so that the service manager starts a new one; the addresses stay, and so does the role."""
+        self._store.attribution.expect("restart")
+        self._heartbeat.prepare_restart(float(request.within_s))
+        self._exit_process()
+        return {"within_s": float(request.within_s)}
+
+    @handles(api.SetMaintenance)
+    def set_maintenance(self, request: api.SetMaintenance) -> api.MaintenanceResult:
+        self._cluster.require_revision_state()
+        if request.on and self._cluster.role() == "active":
+            self._prepare_failover(request.force)
+            announce_failover(self._rpc)
+        self._store.attribution.expect("maintenance")
+        self._heartbeat.set_maintenance(request.on, request.duration_s, request.force)
+        self._store.set_maintenance_until(Moment.after(request.duration_s) if request.on else None)
+        left_s = request.duration_s if request.on else 0
+        self.peer_maintenance.announce(left_s)
+        return {"on": request.on, "left_s": left_s}
+
+    def _forget_ended_maintenance(self) -> None:
+        if maintenance_left_s(self._store) <= 0 and self._store.maintenance_until() is not None:
+            self._store.set_maintenance_until(None)
+
+    # -- failback ---------------------------------------------------------------------------------------------
+
+    def _has_preferred(self) -> bool:
+        settings = self._cluster.settings()
+        return settings is not None and bool(settings.advanced.preferred)
+
+    def _gate_failback(self) -> str:
+        """Block the failback while a manager objects, or a failover would not work."""
+        if not self._has_preferred():
+            return "no gateway is preferred"
+        obstacle = next(filter(None, (manager.failback_obstacle() for manager in self._managers)), "")
+        if not obstacle and not (readiness := self._readiness.watch(self._heartbeat.snapshot())).ready:
+            obstacle = Sentence("a failover is not proven to work (%(reasons)s)", reasons=joined(readiness.reasons()))
+        self._heartbeat.block_return(obstacle)
+        return obstacle or "a failback is allowed"
+
+
+def announce_failover(rpc: PeerRPC) -> None:
+    """Tell the other gateway which user asks for the coming failover."""
+    if user.current():
+        with suppress(ClusterError):  # the failover matters more than the name
+            rpc.send(api.AnnounceAction(action="failover"))
+
+
+def maintenance_left_s(store: NodeStore) -> float:
+    """Return how long this gateway's maintenance still lasts; 0 or less if there is none."""
+    until = store.maintenance_until()
+    try:
+        return until.left_s() if until is not None else 0.0
+    except ValueError:  # an unreadable deadline counts as expired
+        return 0.0

@@ -1,0 +1,69 @@
+"""Answers the requests that need no manager."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable
+
+from ...agent.store.store import NodeStore
+from ...errors import RequestRefused
+from ...heartbeat.interface import HeartbeatService
+from ...peer.rpc import PeerRPC
+from ...sentence import Sentence
+from ..rpc.dispatch import handles
+from . import api
+
+#: Characters of one list of events; JSON may need twice as much.
+MAX_EVENTS_SIZE = 200_000
+
+
+class NodeHandlers:
+    def __init__(self, store: NodeStore, heartbeat: HeartbeatService, rpc: PeerRPC) -> None:
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+
+    @handles(api.ListPorts)
+    def list_ports(self) -> api.PortList:
+        return {"ports": self._heartbeat.ports()}
+
+    @handles(api.ListEvents)
+    def list_events(self, request: api.ListEvents) -> api.EventList:
+        events = self._store.events(request.limit, request.before)
+        size = 0
+        for count, event in enumerate(events):
+            size += len(event["text"]) + sum(map(len, event["evidence"])) + 200
+            if size > MAX_EVENTS_SIZE:  # the reply is one line of bounded length; the caller asks on with `before`
+                return {"events": events[:count]}
+        return {"events": events}
+
+    @handles(api.RecordRefusal)
+    def record_refusal(self, request: api.RecordRefusal) -> None:
+        text = Sentence("A request was accepted, but then refused: %(why)s", why=request.why)
+        self._store.record("request_refused", "warning", text, [request.remedy] if request.remedy else [])
+
+    @handles(api.RepairStore)
+    def repair_store(self) -> api.RepairResult:
+        """Only an agent in recovery mode has something to repair."""
+        raise RequestRefused(Sentence("The node store of this gateway is intact. There is nothing to repair."))
+
+    @handles(api.RelayPeerMessage)
+    def relay_peer_message(self, request: api.RelayPeerMessage) -> api.RelayedMessage:
+        return answer_relayed(request.message, lambda message: self._rpc.answer(message, request.address))
+
+    @handles(api.Ping)
+    def ping(self) -> None:
+        """The reply itself is what the other gateway asks for."""
+
+    @handles(api.AnnounceAction)
+    def expect_action(self, request: api.AnnounceAction) -> None:
+        self._store.attribution.expect(request.action)
+
+
+def answer_relayed(encoded: str, answer: Callable[[bytes], bytes]) -> api.RelayedMessage:
+    """Answer a message that the web app has relayed in base64."""
+    try:
+        message = base64.b64decode(encoded, validate=True)
+    except ValueError:
+        raise RequestRefused(Sentence("The message is not accepted.")) from None
+    return {"message": base64.b64encode(answer(message)).decode()}

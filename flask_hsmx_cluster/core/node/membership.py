@@ -1,0 +1,134 @@
+"""Applies the stored membership when the agent starts, and retries while that fails."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from ...agent.cluster import Cluster
+from ...agent.manager import Manager
+from ...agent.scheduler import Periodic
+from ...agent.store.store import NodeStore
+from ...alarms import Alarm
+from ...errors import ClusterError, Replaced
+from ...heartbeat.interface import HeartbeatService
+from ...linux.clock import boot_time_s
+from ...sentence import Sentence, joined
+
+APPLY_INTERVAL_S = 5.0
+RETRIED = Sentence("The agent retries automatically every few seconds.")
+
+
+class MembershipManager(Manager):
+    """Knows why a member of a cluster takes no part in it.
+
+    :param managers: all managers of the agent.
+    :param wake: runs a job now.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        managers: Sequence[Manager],
+        wake: Callable[[str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._managers = managers
+        self._wake = wake
+        self._woken_for: list[object] = []
+        self._apply_error: ClusterError | None = None
+        self.started_at = boot_time_s()
+
+    def periodic_jobs(self) -> Periodic:
+        return {"put settings in force": (APPLY_INTERVAL_S, self._retry)}
+
+    def resume(self) -> None:
+        """Identify this machine, start the managers, and take up the stored membership."""
+        self._cluster.identify()
+        self._start_managers()
+        membership = self._cluster.membership()
+        if membership is None:
+            return
+        try:
+            self._heartbeat.apply(membership)
+        except ClusterError as error:
+            self._apply_error = error
+            self._store.store_event(  # the alarm is logged instead
+                "apply_failed", "critical", Sentence("The cluster settings cannot be applied."), [error.message]
+            )
+
+    def _start_managers(self) -> None:
+        self._cluster.resume()
+        self._cluster.restore_own_addresses()  # before sockets bind to them
+        for manager in self._managers:
+            manager.start()
+
+    def _retry(self) -> str:
+        """Retry a failed start: network cards and ports may come up later than the agent."""
+        self._wake_dormant_jobs()
+        cluster = self._cluster
+        if cluster.replaced:
+            return "stays out: this gateway was replaced"
+        if not cluster.foreign and not self._apply_error:
+            return "in force"
+        with cluster.change():  # nobody gives this machine another identity meanwhile
+            was_foreign = cluster.foreign
+            cluster.identify()
+            if cluster.foreign:
+                return "stays out: this is not the machine that the node store knows, or its network cards are late"
+            if was_foreign:
+                self._start_managers()
+        with cluster.state_lock:
+            if (membership := cluster.membership()) is not None:
+                try:
+                    self._heartbeat.apply(membership)
+                except ClusterError as error:
+                    self._apply_error = error
+                    return f"waits: {error.message}"
+                self._store.record("applied", "info", Sentence("The cluster settings were applied."), [])
+            self._apply_error = None
+        return "in force"
+
+    def _wake_dormant_jobs(self) -> None:
+        conditions = [self._cluster.revision_state(), *(manager.wake_condition() for manager in self._managers)]
+        if conditions != self._woken_for:
+            self._woken_for = conditions
+            for manager in self._managers:
+                for job in manager.DORMANT_JOBS:
+                    self._wake(job)
+
+    def exclusion(self, role: str) -> ClusterError | None:
+        """Return why this gateway takes no part in the cluster that it is in; None if it does, or is in none."""
+        if role != "standalone" or self._cluster.revision_state() is None:
+            return None
+        return Replaced() if self._cluster.replaced else self._apply_error
+
+    def excluded_for_s(self) -> float:
+        """A gateway is replaced at any time. The other causes are there from the agent's start."""
+        now = boot_time_s()
+        return self.registry.age_s("replaced", now) if self._cluster.replaced else now - self.started_at
+
+    def alarms(self) -> Iterator[Alarm]:
+        exclusion = self.exclusion(self._heartbeat.role)
+        if isinstance(exclusion, Replaced):
+            yield Alarm("replaced", "critical", exclusion.message, exclusion.remedy)
+        elif exclusion is not None:
+            yield Alarm(
+                "settings_not_in_force",
+                "critical",
+                Sentence("The cluster settings are not in force on this gateway: %(why)s", why=exclusion.message),
+                joined([exclusion.remedy, RETRIED]),
+            )
+        if self._cluster.foreign:
+            yield Alarm(
+                "foreign_machine",
+                "critical",
+                Sentence("The node store was written on another machine. This gateway stays out of the cluster."),
+                Sentence(
+                    "If this disk is a copy, join the cluster again here. The original is not affected. If this "
+                    "machine's network cards are only late, it rejoins automatically when one appears."
+                ),
+            )

@@ -1,0 +1,167 @@
+"""Assembles the status from the heartbeat's snapshot, the managers' alarms and the features' sections."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ...agent.active_gateway import ActiveGateway
+from ...agent.config import AgentConfig
+from ...agent.event_log import AlarmLog
+from ...agent.manager import Manager
+from ...agent.peer_maintenance import PeerMaintenance
+from ...agent.readiness import ReadinessManager
+from ...agent.scheduler import Periodic
+from ...agent.store.store import NodeStore
+from ...alarms import CauseFilter
+from ...heartbeat.interface import HeartbeatService
+from ...heartbeat.proofs import no_peer
+from ...linux.clock import boot_time_s
+from ...peer.rpc import PeerRPC
+from ...sentence import Sentence
+from ...version import PROTOCOL, __version__
+from ..health.snapshot import Snapshot, Summary
+from ..health.status import SECTIONS, AlarmStatus, Content, JobStatus, NodeStatus, PeerStatus, Section, Status
+from ..rpc.dispatch import BoundMethod, handles, marked_methods
+from . import api
+from .failover import maintenance_left_s
+from .membership import MembershipManager
+
+LOG_INTERVAL_S = 5.0
+
+
+class StatusReporter(Manager):
+    """Answers the request for the status, and logs the alarms.
+
+    :param managers: all managers of the agent.
+    """
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        membership: MembershipManager,
+        readiness: ReadinessManager,
+        peer_maintenance: PeerMaintenance,
+        managers: Sequence[Manager],
+        job_status: Callable[[], list[JobStatus]],
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._membership = membership
+        self._readiness = readiness
+        self._peer_maintenance = peer_maintenance
+        self._managers = managers
+        self._job_status = job_status
+        self._providers: dict[Section[Any], BoundMethod] = {}
+        self._alarm_log = AlarmLog()
+        self._cause_filter = CauseFilter()
+        self.active_gateway = ActiveGateway(rpc, self._take_snapshot)
+
+    def add_provider(self, part: object) -> None:
+        """Take the methods of a part that provide a section."""
+        for subject, method in marked_methods(part):
+            if isinstance(subject, Section):
+                self._providers[subject] = method
+
+    def periodic_jobs(self) -> Periodic:
+        return {"alarms": (LOG_INTERVAL_S, self._log_alarms)}
+
+    @handles(api.GetStatus)
+    def get_status(self) -> Status:
+        snapshot = copy.deepcopy(self._take_snapshot())
+        node = self._describe_node(snapshot)
+        peer = self._describe_peer(snapshot)
+        refusals = {f"peer_refused_{refusal.value}": count for refusal, count in self._rpc.refused.items()}
+        status: Status = {
+            "node": node,
+            "peer": peer,
+            "active": self.active_gateway.status(node, peer),
+            "cluster": None,
+            "paths": snapshot["paths"],
+            "virtual_ips": snapshot["virtual_ips"],
+            "router_advertisements": snapshot["router_advertisements"],
+            "preference": snapshot["preference"],
+            "readiness": self._readiness.watch(snapshot).as_dict(),
+            "alarms": self._explain_alarms(snapshot["alarms"] + self._manager_alarms(), snapshot),
+            "jobs": self._job_status(),
+            "counters": snapshot["counters"] | refusals,
+        }
+        for section in SECTIONS.values():
+            section.put(status, self.get_section(section, snapshot))
+        for manager in self._managers:
+            manager.amend_status(status)
+        return status
+
+    def get_section(self, section: Section[Content], snapshot: Snapshot) -> Content:
+        """Return one section without the cost of the whole status."""
+        provider = self._providers.get(section)
+        return section.of({section.key: provider(snapshot)} if provider else {})
+
+    def get_summary(self) -> Summary:
+        """Return what notifications need. It reads no database and copies little."""
+        snapshot = self._take_snapshot()
+        alarms = self._explain_alarms(snapshot["alarms"] + self._manager_alarms(), snapshot)
+        return {
+            "node": snapshot["node"],
+            "peer": snapshot["peer"],
+            "readiness": self._readiness.evaluate(snapshot).as_dict(),
+            "alarms": self._cause_filter.select(alarms, boot_time_s()),
+        }
+
+    def _take_snapshot(self) -> Snapshot:
+        """Return the heartbeat's snapshot, with what only the agent knows."""
+        snapshot = self._heartbeat.snapshot().copy()
+        for manager in self._managers:
+            manager.amend_snapshot(snapshot)
+        snapshot["peer"] = self._peer_maintenance.complete(snapshot["peer"])
+        if exclusion := self._membership.exclusion(snapshot["node"]["role"]):
+            snapshot["node"] = {
+                **snapshot["node"],
+                "since_s": round(self._membership.excluded_for_s(), 1),
+                "why": Sentence("its cluster settings are not in force: %(why)s", why=exclusion.message),
+                "phase": "out_of_force",
+                "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
+            }
+            reason = Sentence("The cluster settings are not in force on this gateway.")
+            snapshot["pair_proofs"] = [no_peer(reason, boot_time_s())]
+        return snapshot
+
+    def _describe_node(self, snapshot: Snapshot) -> NodeStatus:
+        return {
+            "id": self._store.node_id,
+            "name": self._config.node_name,
+            "firmware": self._config.firmware_version,
+            "version": __version__,
+            "protocol": PROTOCOL,
+            "agent_up_s": round(boot_time_s() - self._membership.started_at, 1),
+            **snapshot["node"],
+        }
+
+    def _describe_peer(self, snapshot: Snapshot) -> PeerStatus | None:
+        peer = snapshot["peer"]
+        if peer is None:
+            return None
+        info = self._store.peer()
+        return {**peer, "firmware": info.firmware if info else "", "version": info.version if info else ""}
+
+    def _manager_alarms(self) -> list[AlarmStatus]:
+        return [alarm for manager in self._managers for alarm in manager.alarm_status()]
+
+    def _explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+        for manager in self._managers:
+            alarms = manager.explain_alarms(alarms, snapshot)
+        return alarms
+
+    def _log_alarms(self) -> str:
+        alarms = self._heartbeat.alarms() + self._manager_alarms()
+        may_have_cause = len(alarms) > 1 or (alarms and maintenance_left_s(self._store) > 0)
+        if may_have_cause or self._peer_maintenance.is_announced:  # otherwise no snapshot wakes the heartbeat loop
+            alarms = self._explain_alarms(alarms, self._take_snapshot())
+        self._alarm_log.look(alarms, boot_time_s())
+        return f"{len(alarms)} alarms"

@@ -1,0 +1,1 @@
+"""Requests between processes: their declaration as types, their dispatch, and the transports."""

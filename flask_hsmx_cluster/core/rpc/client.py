@@ -1,0 +1,190 @@
+"""The client of the control socket, through which the web app and the CLI call this gateway's agent.
+
+One request and one answer per connection, each a line of JSON of at most :data:`MAX_LINE` bytes::
+
+    {"verb": "failover", "arguments": {}, "user": "anna"}
+    {"ok": true, "result": {...}}      or      {"ok": false, "error": {"code", "message", "remedy", ...}}
+
+The agent validates every request; the client does not.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import socket
+from pathlib import Path
+from typing import Any
+
+from ... import user
+from ...errors import (
+    AgentUnavailable,
+    ChecksFailed,
+    ClusterError,
+    DataConflict,
+    Finding,
+    NetworkError,
+    NotAllowed,
+    PairingFailed,
+    PeerUnavailable,
+    Replaced,
+    RequestRefused,
+    cause_of,
+)
+from ...sentence import Sentence, restored
+from .request import VERBS, ControlRequest, Reply, unchecked_reply
+
+#: Longest request or answer, bytes: it holds a message between the gateways in base64.
+MAX_LINE = 1024 * 1024
+#: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
+MAX_MESSAGE = 640 * 1024
+#: Most findings kept of a received error, and most characters of each text.
+MAX_FINDINGS = 200
+MAX_WORDS = 2000
+
+SEE_LOG = Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent")
+
+_ERRORS: dict[str, type[ClusterError]] = {
+    kind.code: kind
+    for kind in (AgentUnavailable, NetworkError, NotAllowed, PairingFailed, PeerUnavailable, Replaced, RequestRefused)
+}
+
+
+class ControlClient:
+    """Calls the agent's verbs over its Unix socket.
+
+    :param path: the socket, normally ``<state directory>/agent.sock``.
+    :param max_timeout_s: shortens the verbs' own timeouts.
+    """
+
+    def __init__(self, path: Path, max_timeout_s: float = math.inf) -> None:
+        self.path = path
+        self._max_timeout_s = max_timeout_s
+
+    def send(self, request: ControlRequest[Reply]) -> Reply:
+        """Send a request and return its reply. It raises as :meth:`call` does."""
+        return unchecked_reply(request, self.call(request.wire_name, **request.to_json()))
+
+    def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
+        """Call a verb by its name and return its result.
+
+        :raises AgentUnavailable: no agent listens, or it did not answer in time.
+        :raises NotAllowed: this process may not reach the agent.
+        :raises ClusterError: the agent answered with an error.
+        """
+        timeout_s = min(VERBS[verb].timeout_s, self._max_timeout_s)
+        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}  # older agents ignore it
+        request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+                connection.settimeout(timeout_s)
+                connection.connect(str(self.path))
+                connection.sendall(request)
+                answer = _read_line(connection)
+        except TimeoutError:
+            raise AgentUnavailable(
+                Sentence("The agent did not answer within %(seconds)s s.", seconds=f"{timeout_s:.0f}"), SEE_LOG
+            ) from None
+        except PermissionError:
+            raise NotAllowed(
+                Sentence("User id %(geteuid)s may not reach the cluster agent's socket.", geteuid=os.geteuid()),
+                Sentence(
+                    "Add that user to the agent's group (usermod -aG hsmx-cluster USER), then restart the web app."
+                ),
+            ) from None
+        except OSError as error:
+            raise AgentUnavailable(
+                Sentence("The cluster agent is not running on this gateway (%(why)s).", why=cause_of(error)),
+                Sentence("Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`."),
+            ) from None
+        return _result(answer)
+
+
+def _read_line(connection: socket.socket) -> bytes:
+    chunks: list[bytes] = []
+    size = 0
+    while chunk := connection.recv(65536):
+        chunks.append(chunk)
+        size += len(chunk)
+        if chunk.endswith(b"\n") or size > MAX_LINE:
+            break
+    return b"".join(chunks)
+
+
+def _result(answer: bytes) -> dict[str, Any]:
+    try:
+        return result_from_dict(json.loads(answer))
+    except ValueError:
+        raise AgentUnavailable(Sentence("The agent's answer was cut off."), SEE_LOG) from None
+
+
+def read_json(data: bytes) -> Any:
+    """Parse untrusted JSON, accepting only values that can be serialised, stored and shown again.
+
+    :raises ValueError: it is invalid, nested too deeply, or holds a lone surrogate, NaN or infinity.
+    """
+    text = data.decode(json.detect_encoding(data))  # Windows writes a byte order mark, and UTF-16
+    try:
+        found = json.loads(text, parse_constant=_number, parse_float=_number)
+        if "\\u" in text:  # lone surrogates can only arrive as escapes
+            json.dumps(found, ensure_ascii=False).encode()
+    except RecursionError:
+        raise ValueError("nested too deeply") from None
+    return found
+
+
+def _number(text: str) -> float:
+    number = float(text)
+    if not math.isfinite(number):
+        raise ValueError(f"not a number: {text:.20}")
+    return number
+
+
+def result_from_dict(data: Any) -> dict[str, Any]:
+    """Return the result that an answer carries; the control socket and the peers' messages have the same form.
+
+    :raises ClusterError: the error that it carries instead.
+    :raises ValueError: the answer is malformed.
+    """
+    try:
+        data = restored(data, data.get("sentences"))
+        if data["ok"]:
+            result: dict[str, Any] = data["result"]
+            if not isinstance(result, dict):
+                raise TypeError("result")
+            return result
+        error = error_from_dict(data["error"])
+    except (KeyError, TypeError, AttributeError):
+        raise ValueError("no answer") from None
+    raise error
+
+
+def error_from_dict(error: dict[str, Any]) -> ClusterError:
+    """Return the typed error for its dict form (see :meth:`ClusterError.as_dict`)."""
+    message = _words(error.get("message", "refused"))
+    remedy = _words(error.get("remedy", ""))
+    if error.get("code") == ChecksFailed.code:
+        return ChecksFailed([_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
+    if error.get("code") == DataConflict.code:
+        rows = {name: _values(error.get(name)) for name in ("wanted", "present", "base")}
+        kind = str(error.get("kind", ""))
+        seen = str(error.get("seen", ""))
+        return DataConflict(message, remedy, kind=kind, seen=seen, **rows)
+    return _ERRORS.get(str(error.get("code")), RequestRefused)(message, remedy)
+
+
+def _finding(data: dict[str, Any]) -> Finding:
+    """Return a finding from untrusted data: it may come from the peer."""
+    key, text, remedy, field = (_words(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
+    return Finding(key, text, remedy, field, data.get("blocking") is not False)
+
+
+def _words(value: Any) -> str:
+    return str(value)[:MAX_WORDS]
+
+
+def _values(row: Any) -> dict[str, str | None] | None:
+    if not isinstance(row, dict):
+        return None
+    return {str(name): None if value is None else str(value) for name, value in row.items()}

@@ -1,0 +1,101 @@
+"""Routes requests to their handlers. The control socket, the peer's messages and every worker use this dispatcher."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Generic, NamedTuple, ParamSpec, TypeVar
+
+from ...errors import RequestRefused
+from ...sentence import Sentence
+from .request import Reply, Request
+
+_Parameters = ParamSpec("_Parameters")
+_Channel = TypeVar("_Channel", bound=Request[Any])
+_MARKS = "declared_for"
+
+
+class UnknownRequest(RequestRefused):
+    """The receiver has no handler for a request. It usually runs an older version."""
+
+
+class BoundMethod(NamedTuple):
+    """A marked method of one object. Its parameter may be left out if it has no use for it."""
+
+    owner: object
+    name: str
+    takes_argument: bool
+
+    def __call__(self, argument: object) -> Any:
+        method = getattr(self.owner, self.name)
+        return method(argument) if self.takes_argument else method()
+
+
+def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
+    """Return a decorator that notes what a method is there for; see :func:`marked_methods`."""
+
+    def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
+        setattr(method, _MARKS, (*getattr(method, _MARKS, ()), subject))
+        return method
+
+    return decorate
+
+
+def marked_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
+    """Yield each marked method of an object, with the subject of its mark."""
+    for parent in type(owner).__mro__:
+        for name, method in vars(parent).items():
+            if inspect.isfunction(method):
+                for subject in getattr(method, _MARKS, ()):
+                    yield subject, BoundMethod(owner, name, takes_argument=method.__code__.co_argcount > 1)
+
+
+def handles(
+    declaration: type[Request[Reply]],
+) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
+    """Decorator: this method answers a request. It takes the request, or nothing if it needs no argument."""
+    return mark(declaration)
+
+
+class Dispatcher(Generic[_Channel]):
+    """The handlers of one channel.
+
+    :param channel: the base of the requests that arrive on it, such as ``PeerRequest``.
+    :param owners: objects to :meth:`add` at once.
+    """
+
+    def __init__(self, channel: type[_Channel], *owners: object) -> None:
+        self._channel = channel
+        self._declarations: dict[str, type[_Channel]] = {}
+        self._handlers: dict[str, BoundMethod] = {}
+        self.add(*owners)
+
+    def add(self, *owners: object) -> None:
+        """Take the methods of these objects that handle a request of this channel."""
+        for owner in owners:
+            for declaration, handler in marked_methods(owner):
+                if isinstance(declaration, type) and issubclass(declaration, self._channel):
+                    self._declarations[declaration.wire_name] = declaration
+                    self._handlers[declaration.wire_name] = handler
+
+    def declaration_of(self, wire_name: str) -> type[_Channel]:
+        """Return the class of a request.
+
+        :raises UnknownRequest: nothing handles it.
+        """
+        if wire_name not in self._declarations:
+            raise UnknownRequest(Sentence("There is no verb %(verb)s.", verb=f"{wire_name!r:.40}"))
+        return self._declarations[wire_name]
+
+    def read(self, wire_name: str, arguments: Mapping[str, object]) -> _Channel:
+        """Return a received request, with its arguments checked.
+
+        :raises RequestRefused: it is unknown, or its arguments do not fit.
+        """
+        return self.declaration_of(wire_name).from_json(arguments)
+
+    def dispatch(self, request: Request[Reply]) -> Reply:
+        """Run the handler of a request, and return its reply."""
+        self.declaration_of(request.wire_name)
+        reply: Reply = self._handlers[request.wire_name](request)
+        return reply

@@ -1,0 +1,309 @@
+"""The bases of all requests. One class declares a request: its name on the wire, its arguments and its reply::
+
+    class ConnectPPPoE(ControlRequest[Connected], name="pppoe", changes=True, rest="POST pppoe"):
+        '''Dial a PPPoE connection, or disconnect it.'''
+
+        name: Annotated[str, max_length(32)]
+        connect: bool = True
+
+Argument checks, the REST API and its OpenAPI document are derived from that class. Only the arguments that a caller
+names are sent, so a new argument with a default does not disturb an older receiver.
+
+Requests are no dataclasses: there are about 200, and every process would pay a millisecond for each at its start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from types import NoneType
+from typing import (
+    Any,
+    ClassVar,
+    Generic,
+    Literal,
+    Self,
+    TypeVar,
+    dataclass_transform,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+from ... import values
+from ...errors import RequestRefused
+from ...sentence import Sentence
+from ...values import Json
+from .schema import Schema, argument_schema
+
+Reply = TypeVar("Reply")
+_PYTHON_TYPES = {"string": str, "integer": int, "number": float, "boolean": bool, "array": list}
+
+
+@dataclass(frozen=True)
+class Argument:
+    """One argument, as its type hint and its default declare it."""
+
+    hint: object
+    required: bool
+    default: object = None
+
+    @property
+    def schema(self) -> Schema:
+        """The JSON Schema, with bounds and default."""
+        return argument_schema(self.hint, self.default)
+
+    @property
+    def kind(self) -> type:
+        """The exact type of the JSON value: a bool is no int."""
+        return _PYTHON_TYPES.get(self.schema.get("type", ""), dict)
+
+
+@dataclass_transform(kw_only_default=True, frozen_default=True)
+class Arguments:
+    """Typed keyword arguments. Requests that have arguments in common share a subclass of this."""
+
+    def __init__(self, **arguments: object) -> None:
+        vars(self).update(arguments)
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self) and vars(other) == vars(self)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({', '.join(vars(self))})"  # no values: one may be a password
+
+    def to_json(self) -> Json:
+        """Return the arguments that were given, in their JSON form."""
+        return {name: values.write(value) for name, value in vars(self).items() if name in arguments_of(type(self))}
+
+
+def arguments_of(declaration: type[Arguments]) -> Mapping[str, Argument]:
+    """Return the declared arguments by name."""
+    if declaration not in _ARGUMENTS:
+        _ARGUMENTS[declaration] = _read_hints(declaration)
+    return _ARGUMENTS[declaration]
+
+
+_ARGUMENTS: dict[type, dict[str, Argument]] = {}
+
+
+def _read_hints(declaration: type) -> dict[str, Argument]:
+    return {
+        name: Argument(hint, not hasattr(declaration, name), getattr(declaration, name, None))
+        for name, hint in get_type_hints(declaration, include_extras=True).items()
+        if get_origin(hint) is not ClassVar
+    }
+
+
+class Request(Arguments, Generic[Reply]):
+    """A request to another process. Its type parameter is the type of the reply; None stands for an empty one."""
+
+    wire_name: ClassVar[str]
+
+    @classmethod
+    def from_json(cls, data: Mapping[str, object]) -> Self:
+        """Return a request from its received arguments. Unknown ones are dropped, because a newer sender has more.
+
+        :raises RequestRefused: an argument is missing, or does not fit its type.
+        """
+        arguments = {}
+        for name, argument in arguments_of(cls).items():
+            if name in data:
+                arguments[name] = cls._read_argument(name, argument, data[name])
+            elif argument.required:
+                raise RequestRefused(Sentence("%(verb)s needs the argument %(name)s.", verb=cls.wire_name, name=name))
+        return cls(**arguments)
+
+    @classmethod
+    def _read_argument(cls, name: str, argument: Argument, value: object) -> object:
+        try:
+            return values.read(argument.hint, value)
+        except ValueError:
+            raise RequestRefused(
+                Sentence("The argument %(name)s of %(verb)s is not acceptable.", name=name, verb=cls.wire_name)
+            ) from None
+
+    @classmethod
+    def reply_type(cls) -> object:
+        """Return the declared type of the reply."""
+        bases = (base for parent in cls.__mro__ for base in vars(parent).get("__orig_bases__", ()))
+        return next(get_args(base)[0] for base in bases if get_args(base))
+
+
+class PeerRequest(Request[Reply]):
+    """A request to the other gateway's agent. Its reply is checked against the declared type.
+
+    :ivar sender: on a received request, the node id of the gateway that sent it.
+    """
+
+    default_timeout_s: ClassVar[float]
+    is_repeatable: ClassVar[bool]
+    admits_strangers: ClassVar[bool]
+    sender = ""
+
+    def __init_subclass__(
+        cls, name: str, timeout_s: float = 5.0, repeatable: bool = True, from_strangers: bool = False
+    ) -> None:
+        """
+        :param repeatable: False for what must not be carried out twice.
+        :param from_strangers: also accepted from a node that knows the cluster key but is not in the settings.
+        """
+        super().__init_subclass__()
+        cls.wire_name = name
+        cls.default_timeout_s = timeout_s
+        cls.is_repeatable = repeatable
+        cls.admits_strangers = from_strangers
+
+    def note_sender(self, node_id: str) -> None:
+        vars(self)["sender"] = node_id
+
+    def read_reply(self, data: Json) -> Reply:
+        """Return a received reply as its declared type.
+
+        :raises ValueError: it does not fit.
+        """
+        reply_type = self.reply_type()
+        return unchecked_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
+
+
+class WorkerRequest(Request[Reply]):
+    """A request from the agent to one of its workers. The reply is plain JSON, declared as a ``TypedDict``.
+
+    After an upgrade, an agent of the former version may still run, and start the new workers.
+    """
+
+    default_timeout_s: ClassVar[float]
+
+    def __init_subclass__(cls, name: str, timeout_s: float = 20.0) -> None:
+        super().__init_subclass__()
+        cls.wire_name = name
+        cls.default_timeout_s = timeout_s
+
+
+@dataclass(frozen=True)
+class Verb:
+    """How a request of an operator is offered and guarded.
+
+    :param changes: True if it needs the ``administer`` permission; False if ``view`` is enough.
+    :param timeout_s: how long a caller waits for the reply, s.
+    :param rest: method and path under ``api/``; empty if the REST API does not offer it.
+    :param summary: its description in the OpenAPI document.
+    :param query: the parameters of its GET request, if they differ from the arguments.
+    :param own_view: a feature's ``web.py`` serves the path instead of the generic view.
+    :param patient: it is slow: it may wait for the peer or a database, so only a few such requests run at once.
+    :param relayed: it carries a message from the network, which has its own rate limits.
+    :param signal: the name of a signal in :mod:`flask_hsmx_cluster.signals` that is sent on success, followed by the
+        signal's keywords.
+    :param reply: the type of the reply.
+    """
+
+    name: str
+    changes: bool
+    timeout_s: float = 5.0
+    rest: str = ""
+    summary: str = ""
+    arguments: Mapping[str, Argument] = field(default_factory=dict, hash=False)
+    query: Mapping[str, Argument] | None = field(default=None, hash=False)
+    own_view: bool = False
+    patient: bool = False
+    relayed: bool = False
+    signal: tuple[str, ...] = ()
+    reply: object = None
+
+    @property
+    def permission(self) -> Literal["view", "administer"]:
+        return "administer" if self.changes else "view"
+
+
+#: The verbs of the control socket, and the REST requests that the web app answers itself. Declarations add themselves.
+VERBS: dict[str, Verb] = {}
+WEB_VERBS: dict[str, Verb] = {}
+
+
+class _LazyArguments(Mapping[str, Argument]):
+    """Evaluates the type hints at first use. Most processes need those of a few requests only."""
+
+    def __init__(self, declaration: type[Arguments]) -> None:
+        self._declaration = declaration
+
+    def __getitem__(self, name: str) -> Argument:
+        return arguments_of(self._declaration)[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(arguments_of(self._declaration))
+
+    def __len__(self) -> int:
+        return len(arguments_of(self._declaration))
+
+
+def _summary_of(declaration: type) -> str:
+    return (declaration.__doc__ or "").partition("\n")[0].removesuffix(".")
+
+
+class ControlRequest(Request[Reply]):
+    """A request from the web app or the command line to this gateway's agent. The keywords are those of :class:`Verb`.
+
+    The first line of the docstring is the summary in the OpenAPI document. The reply is plain JSON, declared as a
+    ``TypedDict``. It reaches pages and programs unchanged, also from an agent of another version.
+    """
+
+    def __init_subclass__(
+        cls,
+        name: str,
+        changes: bool = False,
+        timeout_s: float = 5.0,
+        rest: str = "",
+        query: type[Arguments] | None = None,
+        own_view: bool = False,
+        slow: bool = False,
+        relayed: bool = False,
+        signal: tuple[str, ...] = (),
+    ) -> None:
+        super().__init_subclass__()
+        cls.wire_name = name
+        VERBS[name] = Verb(
+            name,
+            changes,
+            timeout_s=timeout_s,
+            rest=rest,
+            summary=_summary_of(cls),
+            arguments=_LazyArguments(cls),
+            query=_LazyArguments(query) if query else None,
+            own_view=own_view,
+            patient=slow,
+            relayed=relayed,
+            signal=signal,
+            reply=cls.reply_type(),
+        )
+
+    @classmethod
+    def from_json(cls, data: Mapping[str, object]) -> Self:
+        """Also refuse an unknown argument: it is a person's mistake, and the request would do something else."""
+        if unknown := sorted(data.keys() - arguments_of(cls).keys()):
+            raise RequestRefused(
+                Sentence("%(verb)s takes no argument %(unknown)s.", verb=cls.wire_name, unknown=f"{unknown[0]!r:.40}")
+            )
+        return super().from_json(data)
+
+
+class WebRequest(Request[Reply]):
+    """A request of the REST API that a view of the web app answers. The agent does not know it."""
+
+    def __init_subclass__(cls, name: str, rest: str, changes: bool = False) -> None:
+        super().__init_subclass__()
+        cls.wire_name = name
+        WEB_VERBS[name] = Verb(
+            name,
+            changes,
+            rest=rest,
+            summary=_summary_of(cls),
+            arguments=_LazyArguments(cls),
+            own_view=True,
+            reply=cls.reply_type(),
+        )
+
+
+def unchecked_reply(_request: Request[Reply], data: Any) -> Reply:
+    """Return the reply of a process on this machine as the type that its request declares."""
+    reply: Reply = data
+    return reply

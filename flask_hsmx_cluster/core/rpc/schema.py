@@ -1,0 +1,93 @@
+"""Derives JSON Schemas from type hints, for the OpenAPI document and the checks of REST requests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, is_dataclass
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, NotRequired, Union, get_args, get_origin, is_typeddict
+
+from ... import values
+from ...values import Constraint
+
+Schema = dict[str, Any]
+_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
+#: The keyword of a length limit, by JSON type.
+_LENGTH_KEYWORDS = {"array": "maxItems", "object": "maxProperties"}
+
+
+@dataclass(frozen=True)
+class Description:
+    """The description of a field in the OpenAPI document, as a part of its ``Annotated`` hint."""
+
+    text: str
+
+
+class Components:
+    """Builds schemas, and collects those of the types that are declared with :func:`.values.named`."""
+
+    def __init__(self) -> None:
+        self.schemas: dict[str, Schema] = {}
+
+    def schema_of(self, hint: Any) -> Schema:
+        origin = get_origin(hint)
+        parameters = get_args(hint)
+        if hint in (Any, object):
+            return {}
+        if hint in _TYPES:
+            return {"type": _TYPES[hint]}
+        if values.is_written_as_text(hint):
+            return {"type": "string"}
+        if origin is Literal:
+            return {"type": _TYPES[type(parameters[0])], "enum": list(parameters)}
+        if origin in (Annotated, NotRequired):
+            return _annotate(self.schema_of(parameters[0]), parameters[1:])
+        if origin in (Union, UnionType):
+            return {"anyOf": [self.schema_of(choice) for choice in parameters]}
+        if origin is tuple and ... not in parameters:
+            return {"type": "array", "prefixItems": [self.schema_of(item) for item in parameters]}
+        if origin in (list, tuple, Sequence):
+            return {"type": "array", "items": self.schema_of(parameters[0])}
+        if origin in (dict, Mapping):
+            return {"type": "object", "additionalProperties": self.schema_of(parameters[1])}
+        if is_typeddict(hint) or is_dataclass(hint):
+            return self._reference_to(hint)
+        raise TypeError(f"{hint!r} has no JSON form")
+
+    def _reference_to(self, record: Any) -> Schema:
+        name = vars(record).get("schema_name")
+        if name is None:
+            return self._record(record)
+        if name not in self.schemas:
+            self.schemas[name] = self._record(record)
+        return {"$ref": f"#/components/schemas/{name}"}
+
+    def _record(self, record: type) -> Schema:
+        hints, required = values.fields_of(record)
+        return {
+            "type": "object",
+            "properties": {name: self.schema_of(hint) for name, hint in hints.items()},
+            "required": [name for name in hints if name in required],
+        }
+
+
+def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
+    keywords: Schema = {}
+    for annotation in annotations:
+        if isinstance(annotation, Constraint):
+            keywords |= annotation.keywords
+        elif isinstance(annotation, Description):
+            keywords["description"] = annotation.text
+    if "maxLength" in keywords and schema.get("type") in _LENGTH_KEYWORDS:
+        keywords[_LENGTH_KEYWORDS[schema["type"]]] = keywords.pop("maxLength")
+    return schema | keywords
+
+
+def argument_schema(hint: object, default: object) -> Schema:
+    """Return the schema of an argument. None only stands for an argument that is left out, so REST takes no null."""
+    schema = Components().schema_of(hint)
+    choices = [choice for choice in schema.get("anyOf", ()) if choice != {"type": "null"}]
+    if len(choices) == 1:
+        del schema["anyOf"]
+        schema = choices[0] | schema
+    return schema if default is None else schema | {"default": values.write(default)}

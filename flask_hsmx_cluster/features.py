@@ -1,0 +1,44 @@
+"""The list of features. A feature is a folder, and imports only the core and the features above it in this list.
+
+Each process loads one file of each feature that has it:
+
+- ``api.py``, in every process, declares requests and the section of the status.
+- ``agent.py``, in the agent, has ``register(agent)``.
+- ``web.py``, in the web app, has ``register(blueprint)``.
+- ``cli.py``, on the command line, declares commands.
+- ``participant.py``, in the services worker, follows the role.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from importlib.util import find_spec
+from types import ModuleType
+from typing import Literal
+
+FEATURES = (
+    "settings",
+    "arbiter",
+    "replication",
+    "replication.migration",
+    "replication.quarantine",
+    "services",
+    "files",
+    "firewall",
+    "interfaces",
+    "networks",
+    "uplink",
+    "pppoe",
+    "notify",
+    "renewal",
+    "peer",
+    "history",
+    "rehearsal",
+    "status",
+)
+
+
+def load(part: Literal["api", "agent", "web", "cli", "participant"]) -> list[ModuleType]:
+    """Import one file of each feature that has it, and return the modules in the order of the features."""
+    names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
+    return [import_module(name) for name in names if find_spec(name)]

@@ -1,0 +1,13 @@
+"""Registers the firewall in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from ..replication.manager import ReplicationManager
+from .manager import FirewallManager
+
+
+def register(agent: Agent) -> None:
+    replication = agent.find(ReplicationManager)
+    firewall = agent.add(FirewallManager(agent.cluster, agent.rpc, lambda: bool(replication and replication.shared)))
+    agent.cluster.address_listeners.append(firewall)

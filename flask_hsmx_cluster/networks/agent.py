@@ -1,0 +1,10 @@
+"""Registers the guest networks in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from .manager import NetworksManager
+
+
+def register(agent: Agent) -> None:
+    agent.add(NetworksManager(agent.cluster, agent.rpc, agent.wake))

@@ -1,0 +1,39 @@
+"""The latest renewal as rows of the node store."""
+
+from __future__ import annotations
+
+from sqlalchemy import delete
+
+from .. import models as m
+from ..agent.store.records import from_rows, to_rows
+from ..agent.store.sqlite import StoreFile, damaged
+from ..sentence import Sentence
+from ..values import write
+from .guide import Guide
+
+
+class RenewalStore:
+    """The part of the node store that holds the latest renewal."""
+
+    def __init__(self, file: StoreFile) -> None:
+        self._file = file
+
+    def load(self) -> Guide | None:
+        """Return the latest renewal, or None if this cluster has had none."""
+        with self._file.session() as session:
+            row = session.get(m.Guide, 1)
+            if row is None:
+                return None
+            [data] = from_rows(m.Guide, [row])
+            try:
+                return Guide.from_dict({**data, "before": data["gateways"]})
+            except ValueError:
+                raise damaged(self._file.path, Sentence("a renewal cannot be read")) from None
+
+    def save(self, guide: Guide) -> None:
+        """Replace the stored renewal."""
+        with self._file.session() as session:
+            session.execute(delete(m.Guide))
+            data = write(guide)
+            data["gateways"] = data.pop("before")
+            session.add_all(to_rows(m.Guide, [data]))

@@ -1,0 +1,37 @@
+"""Adds to the status which alarm follows from which, and the step that helps most."""
+
+from __future__ import annotations
+
+from ..agent.manager import Manager
+from ..alarm_causes import fold
+from ..alarms import next_step
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import AlarmStatus, Status
+from ..core.node.agent import Agent
+from ..core.node.status import StatusReporter
+from ..pppoe import api as pppoe_api
+from ..services import api as services_api
+
+
+def register(agent: Agent) -> None:
+    agent.add(Diagnosis(agent.config.node_name, agent.status))
+
+
+class Diagnosis(Manager):
+    def __init__(self, node_name: str, reporter: StatusReporter) -> None:
+        self._node_name = node_name
+        self._reporter = reporter
+
+    def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+        if not alarms:
+            return []
+        status = {
+            **snapshot,
+            "node": {"name": self._node_name, **snapshot["node"]},
+            "services": self._reporter.get_section(services_api.STATUS, snapshot),
+            "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
+        }
+        return fold(alarms, status)
+
+    def amend_status(self, status: Status) -> None:
+        status["next_step"] = next_step(status)
