@@ -96,7 +96,8 @@ class _EntryPoint(click.Command):
 
 
 def _chosen(context: click.Context, args: list[str]) -> click.Command:
-    from .cli import agent, host_app
+    from .cli import agent
+    from .installation import host_app
 
     if args == ["agent"] and agent.prepare_start(context.ensure_object(ScriptInfo)):
         return _ours()

@@ -17,20 +17,30 @@ from flask import current_app
 from flask.cli import ScriptInfo
 
 from .. import worker as worker_module
+from ..cli.base import call
+from ..core.cli.base import (
+    Command,
+    Section,
+    echo,
+    group,
+    print_json,
+    subcommand,
+)
 from ..decision.graceful_restart import MAX_RESTART_S
 from ..errors import AgentUnavailable, ConfigError
 from ..extension import agent_config, state
 from ..hooks import HookRunner
+from ..installation import host_app
 from ..linux import file_io
 from ..services.config import RUNNER_FD
+from ..settings.cli_options import Time
 from ..startup.config import LAST_GOOD, AppConfig, find_state_dir, read_saved, take_next
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
 from ..text import status as words
 from ..translate import gettext as _
 from ..values import Json
 from ..verbs import RESTART_TIME
-from . import host_app
-from .base import Command, Time, call, cluster, command, print_json, say
+from .group import cluster
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
@@ -43,7 +53,7 @@ FIRST_ANSWER_S = 5.0
 _ENVIRONMENT = "hsmx_cluster.environment"
 
 
-@cluster.group("agent", invoke_without_command=True)
+@group("agent", Section.INSTALL, order=10, invoke_without_command=True)
 @click.pass_context
 def _agent(context: click.Context) -> None:
     """Run, install or restart the agent.
@@ -54,6 +64,7 @@ def _agent(context: click.Context) -> None:
         run_agent(context.ensure_object(ScriptInfo))
 
 
+@subcommand(_agent)
 @click.option(
     "--within-s",
     type=Time("s"),
@@ -72,21 +83,18 @@ def _restart(within_s: int | None, as_json: bool) -> None:
     while awaits_app(status) and time.monotonic() < deadline:  # the next command must not meet a second restart
         status = _wait_for_new_agent(asked, MAX_RESTART_S)
     if awaits_app(status):
-        say("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
+        echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
     took_s = time.monotonic() - asked
     node = status["node"]
     if as_json:
         return print_json({"took_s": round(took_s, 2), "role": node["role"]})
-    return say(
+    return echo(
         _(
             "The agent is back after %(time)s. This gateway is %(role)s.",
             time=words.milliseconds(took_s * 1000),
             role=words.role(node["role"]),
         )
     )
-
-
-command(_restart, _agent)
 
 
 def _wait_for_new_agent(started_after: float, timeout_s: float) -> Json:
@@ -197,6 +205,7 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
+@subcommand(_agent)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def _repair(yes: bool, as_json: bool) -> None:
     """Reset a damaged node store.
@@ -204,16 +213,15 @@ def _repair(yes: bool, as_json: bool) -> None:
     The damaged file is kept. This gateway is then no longer in a cluster and must join again.
     """
     if not yes and not as_json and sys.stdin.isatty():
-        say(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
+        echo(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
         click.confirm(_("Reset the node store?"), abort=True)
     answer = call("repair")
     if as_json:
         return print_json(answer)
-    say(_("The damaged file is kept as %(path)s. The agent is restarting.", path=answer["kept"]))
-    return say(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
-
-
-command(_repair, _agent)
+    echo(_("The damaged file is kept as %(path)s. The agent is restarting.", path=answer["kept"]))
+    return echo(
+        _("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints.")
+    )
 
 
 @cluster.command("hooks", cls=Command, hidden=True)

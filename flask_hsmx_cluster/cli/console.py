@@ -11,8 +11,8 @@ from flask import Flask
 from flask.cli import ScriptInfo
 
 from ..errors import ConfigError
-from . import host_app
-from .base import cluster
+from ..installation import host_app
+from .group import cluster
 
 
 def main(args: Sequence[str] | None = None) -> None:

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import sys
-from functools import partial
 
 import click
 
-from ..cli.base import cluster, command, print_finding, print_json, say
+from ..core.cli.base import (
+    Section,
+    echo,
+    group,
+    print_finding,
+    print_json,
+    subcommand,
+)
 from ..errors import Finding
 from ..extension import firewall as firewall_report
 from . import text as words
 
 
-@cluster.group("firewall", short_help="Show and check firewall rules.")
+@group("firewall", Section.CONFIGURE, order=40, short_help="Show and check firewall rules.")
 def firewall() -> None:
     """Show and check firewall rules."""
 
 
-_firewall_command = partial(command, group=firewall)
 _PEERS = click.option(
     "--peer",
     "peers",
@@ -28,7 +33,7 @@ _PEERS = click.option(
 )
 
 
-@_firewall_command
+@subcommand(firewall)
 @_PEERS
 @click.option("--format", "form", type=click.Choice(["table", "nft", "iptables"]), default="table")
 def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
@@ -37,16 +42,16 @@ def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
     if as_json:
         return print_json(report)
     if not report["rules"]:
-        say("There is no other gateway yet. Give its addresses with --peer.", err=True)
+        echo("There is no other gateway yet. Give its addresses with --peer.", err=True)
         sys.exit(1)
     if form != "table":
         return click.echo(report["nftables" if form == "nft" else "iptables"], nl=False)
     for rule in report["rules"]:
-        say(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {words.use(rule)}")
-    return say(words.versions(report))
+        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {words.use(rule)}")
+    return echo(words.versions(report))
 
 
-@_firewall_command
+@subcommand(firewall)
 @_PEERS
 def _check(peers: tuple[str, ...], as_json: bool) -> None:
     """Find rules that allow too much.
@@ -60,8 +65,8 @@ def _check(peers: tuple[str, ...], as_json: bool) -> None:
         for finding in report["findings"]:
             print_finding(Finding(**finding))
         for text in filter(None, (words.closing(report), words.table(report))):
-            say(text)
+            echo(text)
         if not report["findings"]:
-            say("No rule allows more than single addresses.")
+            echo("No rule allows more than single addresses.")
     if report["findings"]:
         sys.exit(1)

@@ -8,8 +8,17 @@ import time
 from pathlib import Path
 
 import click
+from flask.cli import with_appcontext
 
-from ..cli.base import Command, call, cluster, command, int_range, print_json, say
+from ..cli.base import call, int_range
+from ..core.cli.base import (
+    Command,
+    Section,
+    command,
+    echo,
+    listed_in,
+    print_json,
+)
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..extension import state
 from ..linux import file_io
@@ -27,7 +36,7 @@ _span = click.option(
 )
 
 
-@command
+@command(Section.STATE, order=20)
 @click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
 def events(limit: int, before: int | None, as_json: bool) -> None:
@@ -38,19 +47,21 @@ def events(limit: int, before: int | None, as_json: bool) -> None:
     for event in found["events"]:
         sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
         by = f" (by {event['user']})" if event.get("user") else ""
-        say(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
+        echo(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
         for line in event["evidence"]:
-            say(f"{'':4}- {line}")
+            echo(f"{'':4}- {line}")
 
 
-@cluster.command("watch", cls=Command, short_help="Print events as they happen.")
+@listed_in(Section.STATE, order=30)
+@click.command("watch", cls=Command, short_help="Print events as they happen.")
 @click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
 @click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
+@with_appcontext
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
 
     def show(_sender: object, **event: object) -> None:
-        say(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
+        echo(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
 
     with event_recorded.connected_to(show):
         while True:
@@ -60,11 +71,11 @@ def watch(after: int | None, once: bool) -> None:
                 if once:
                     raise
             if once:
-                return say(str(after))
+                return echo(str(after))
             time.sleep(WATCH_INTERVAL_S)
 
 
-@command
+@command(Section.STATE, order=40)
 @_span
 @click.option("--limit", type=int_range(VERBS["history"].arguments["limit"]), default=20, show_default=True)
 @click.option("--before", type=int_range(VERBS["history"].arguments["before"]), help="Continue an earlier list.")
@@ -74,23 +85,23 @@ def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
     if as_json:
         return print_json(found)
     for lane in found["lanes"]:
-        say(f"{lane['name']}: {'; '.join(text.totals(lane['periods']))}")
+        echo(f"{lane['name']}: {'; '.join(text.totals(lane['periods']))}")
     for gap in found.get("gaps", ()):
-        say(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.gap_title(gap)}")
-        say(f"    {text.gap_reason(gap)}")
-    say(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {found['total']}")
+        echo(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.gap_title(gap)}")
+        echo(f"    {text.gap_reason(gap)}")
+    echo(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {found['total']}")
     for entry in found["incidents"]:
         outage = f" (outage {text.outage(entry)})" if entry["outage"] else ""
         at = format_time(entry["at"], "seconds")
         sign = text.incident_sign(entry)[1]
-        say(f"{at} {sign} {entry['id']}  {text.title(entry)}{outage}")
-        say(f"    {text.reason(entry)}")
+        echo(f"{at} {sign} {entry['id']}  {text.title(entry)}{outage}")
+        echo(f"    {text.reason(entry)}")
     if found["before"]:
-        say(f"Older ones: flask cluster history --span {span} --before {found['before']}")
+        echo(f"Older ones: flask cluster history --span {span} --before {found['before']}")
     return _say_problem(found)
 
 
-@command
+@command(Section.STATE, order=50)
 @click.argument("link", metavar="[ID]", default="")
 def incident(link: str, as_json: bool) -> None:
     """Show an incident of both gateways.
@@ -102,24 +113,24 @@ def incident(link: str, as_json: bool) -> None:
     found = call("incident", id=link)
     if as_json:
         return print_json(found)
-    say(f"{text.title(found)}, {format_time(found['at'], 'seconds')} (incident {found['id']})")
-    say(text.reason(found))
+    echo(f"{text.title(found)}, {format_time(found['at'], 'seconds')} (incident {found['id']})")
+    echo(text.reason(found))
     if found["outage"]:
-        say(f"Outage: {text.outage(found)}. {text.outage_method(found)}")
+        echo(f"Outage: {text.outage(found)}. {text.outage_method(found)}")
     for event in found["events"]:
         by = f" (by {event['user']})" if event["user"] else ""
         sign = text.sign(event["severity"])[1]
-        say(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
+        echo(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
         for line in event["evidence"]:
-            say(f"{'':15}- {line}")
+            echo(f"{'':15}- {line}")
     for note in text.clock_notes(found):
-        say(note)
+        echo(note)
     if found["omitted"]:
-        say(f"Events that are not shown: {found['omitted']}")
+        echo(f"Events that are not shown: {found['omitted']}")
     return _say_problem(found)
 
 
-@command
+@command(Section.STATE, order=60)
 @_span
 def graphs(span: str, as_json: bool) -> None:
     """Show round trip, loss, lag and WAL kept.
@@ -131,11 +142,11 @@ def graphs(span: str, as_json: bool) -> None:
         return print_json(found)
     for name, (title, _hint) in text.metrics().items():
         figures = text.summary(name, found["series"][name])
-        say(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
+        echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
     return None
 
 
-@command
+@command(Section.STATE, order=90)
 @click.option(
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -161,12 +172,12 @@ def support(output: Path | None, as_json: bool) -> None:
         ) from None
     if as_json:
         return print_json({"file": str(path), "missing": found["missing"]})
-    say(f"Wrote {path}.")
+    echo(f"Wrote {path}.")
     for missing in found["missing"]:
-        say(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")
+        echo(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")
     return None
 
 
 def _say_problem(found: Json) -> None:
     if found["problem"]:
-        say(f"! {found['problem']}")
+        echo(f"! {found['problem']}")

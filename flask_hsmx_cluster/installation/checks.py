@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 from ..agent.config import AgentConfig
-from ..cli import host_app
 from ..config import ConfigVars
 from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
 from ..extension import state
@@ -29,7 +28,7 @@ from ..replication.manager import link_addresses
 from ..services.config import ServicesConfig
 from ..settings import model as settings
 from ..version import __version__
-from . import machine, unit
+from . import host_app, machine, unit
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0

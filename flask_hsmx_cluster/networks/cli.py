@@ -4,27 +4,29 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from functools import partial
 from typing import IO, TypeVar
 
 import click
 
-from ..cli.base import (
-    call,
-    cluster,
-    command,
-    in_force,
+from ..cli.base import call
+from ..core.cli.base import (
+    Section,
+    echo,
+    group,
     print_finding,
     print_json,
-    print_unconfirmed,
-    propose,
-    save,
-    say,
+    subcommand,
 )
 from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
 from ..settings import parsing
 from ..settings.cli import confirm_option, save_change
+from ..settings.cli_saving import (
+    in_force,
+    print_unconfirmed,
+    propose,
+    save,
+)
 from ..text.status import unprobed
 from ..translate import gettext as _
 from ..translate import ngettext
@@ -37,7 +39,7 @@ T = TypeVar("T")
 _BELOW = " " * 9
 
 
-@cluster.group("network")
+@group("network", Section.CONFIGURE, order=20)
 def network() -> None:
     """Manage networks, IP aliases and routes.
 
@@ -45,12 +47,11 @@ def network() -> None:
     """
 
 
-_network_command = partial(command, group=network)
 #: A shell splits ``10.0.0.7 255.255.255.0``: the arguments are put together again.
 _more = click.argument("more", nargs=-1, metavar="")
 
 
-@_network_command
+@subcommand(network)
 @click.option("--filter", "text", default="", help="List only entries that contain this text.")
 def _list(text: str, as_json: bool) -> None:
     """List networks, aliases and routes."""
@@ -64,13 +65,13 @@ def _list(text: str, as_json: bool) -> None:
         if entry.advertise:
             state = advertising.state(sent.get(entry.port))
             kind = advertising.kind(entry.advertise)
-            say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
+            echo(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
     if not found:
-        say(_("No entries."))
+        echo(_("No entries."))
     return None
 
 
-@_network_command
+@subcommand(network)
 @click.argument("address", metavar="ADDRESS/PREFIX")
 @click.argument("port", default="", metavar="INTERFACE")
 @_more
@@ -89,7 +90,7 @@ def add(
     save_change(lambda settings: edit.added(settings, "networks", [row]), as_json)
 
 
-@_network_command
+@subcommand(network)
 @click.argument("address")
 @click.argument("kind", type=click.Choice([*ADVERTISE[1:], "none"]))
 @click.option("--dns", default="", metavar="ADDRESS", help="DNS server to advertise.")
@@ -106,7 +107,7 @@ def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
     )
 
 
-@_network_command
+@subcommand(network)
 @click.argument("address", metavar="ADDRESS[/PREFIX]")
 @click.argument("port", default="", metavar="INTERFACE")
 @_more
@@ -121,7 +122,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json
     save_change(lambda settings: edit.added(settings, "aliases", rows), as_json)
 
 
-@_network_command
+@subcommand(network)
 @click.argument("file", type=click.File("rb"))
 @click.option("--port", default="", help="Interface for lines that do not name one.")
 @click.option("--dry-run", is_flag=True, help="Show what would be added, and change nothing.")
@@ -136,25 +137,25 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: in
     if as_json:
         return print_json(answer)
     if dry_run:
-        say(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
+        echo(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
         for entry in edit.entries(answer):
             _print_entry(entry)
     else:
-        say(_("Saved as revision %(n)s.", n=answer["revision"]))
-        say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
+        echo(_("Saved as revision %(n)s.", n=answer["revision"]))
+        echo(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
         if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
-            say(_("The other gateway is not reachable. It receives the change when it is back."))
+            echo(_("The other gateway is not reachable. It receives the change when it is back."))
         print_unconfirmed(answer.get("unconfirmed"))
         if answer["unprobed"]:
-            say(unprobed(answer["unprobed"]))
+            echo(unprobed(answer["unprobed"]))
     for text in answer["left_out"]:
-        say(f"  ! {text}", err=True)
+        echo(f"  ! {text}", err=True)
     for finding in answer["findings"]:
         print_finding(Finding(**finding), err=True)
     return None
 
 
-@_network_command
+@subcommand(network)
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
 @_more
@@ -171,7 +172,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_j
     save_change(lambda settings: edit.added(settings, "routes", [row]), as_json)
 
 
-@_network_command
+@subcommand(network)
 @click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
 def remove(names: tuple[str, ...], as_json: bool) -> None:
     """Remove networks, IP aliases or routes.
@@ -188,7 +189,7 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
     save_change(lambda settings: edit.removed(settings, names), as_json)
 
 
-@_network_command
+@subcommand(network)
 def interfaces(as_json: bool) -> None:
     """Show both gateways' own addresses.
 
@@ -198,17 +199,17 @@ def interfaces(as_json: bool) -> None:
     if as_json:
         return print_json(report)
     for row in report["interfaces"]:
-        say(f"{row['port']:15} {', '.join(row['mine']) or '–':40} {', '.join(row['other']) or '–'}")
+        echo(f"{row['port']:15} {', '.join(row['mine']) or '–':40} {', '.join(row['other']) or '–'}")
     for result in report["read_back"]:
-        say(f"{'✓' if result['ok'] else '✕'} {result['port']}: {result['gateway']} {result['text']}.")
+        echo(f"{'✓' if result['ok'] else '✕'} {result['port']}: {result['gateway']} {result['text']}.")
     for text in report["unmatched"]:
-        say(f"! {text}")
+        echo(f"! {text}")
     if error := report["unanswered"]:
-        say(f"! {error['message']} {error['remedy']}")
+        echo(f"! {error['message']} {error['remedy']}")
     return None
 
 
-@_network_command
+@subcommand(network)
 @click.argument("port", metavar="INTERFACE")
 @click.argument("gateway")
 @click.argument("addresses", nargs=-1, metavar="[ADDRESS/PREFIX...]")
@@ -241,7 +242,7 @@ def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bo
     save(held, wanted, as_json)
 
 
-@_network_command
+@subcommand(network)
 def fetch_interfaces(as_json: bool) -> None:
     """Import the other gateway's addresses.
 
@@ -262,10 +263,10 @@ def fetch_interfaces(as_json: bool) -> None:
             wanted = interfaces_edit.with_addresses(wanted, row["port"], both)
     if not as_json:
         for text in report["unmatched"]:
-            say(f"! {text}")
+            echo(f"! {text}")
     if not filled:
         return (
-            print_json({"filled": {}, "unmatched": report["unmatched"]}) if as_json else say(_("Nothing to fill in."))
+            print_json({"filled": {}, "unmatched": report["unmatched"]}) if as_json else echo(_("Nothing to fill in."))
         )
     if as_json:
         answer = propose(held, wanted)
@@ -274,7 +275,7 @@ def fetch_interfaces(as_json: bool) -> None:
 
 
 def _print_entry(entry: edit.Entry) -> None:
-    say(f"{edit.kind(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
+    echo(f"{edit.kind(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
 
 
 def _ports() -> set[str]:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import click
 
-from ..cli.base import Function, call, cluster, command, print_json, say
+from ..cli.base import call
+from ..core.cli.base import (
+    Function,
+    Section,
+    echo,
+    group,
+    print_json,
+    subcommand,
+)
 from ..errors import ChecksFailed
 from ..settings.cli import confirm_option, list_entries, save_change, save_entry
 from ..values import Json
@@ -16,15 +23,12 @@ from .parsing import normalised
 from .web import TARGETS, check_target, describe_state, describe_test
 
 
-@cluster.group("notify", short_help="Manage notification targets.")
+@group("notify", Section.CONFIGURE, order=50, short_help="Manage notification targets.")
 def notify_group() -> None:
     """Manage notification targets.
 
     Alarms and important events are sent by e-mail, webhook or syslog.
     """
-
-
-_notify_command = partial(command, group=notify_group)
 
 
 def _options(function: Function) -> Function:
@@ -47,13 +51,13 @@ def _options(function: Function) -> Function:
     )(function)
 
 
-@_notify_command
+@subcommand(notify_group)
 def _list(as_json: bool) -> None:
     """List the targets and their status."""
     list_entries(TARGETS, "targets", _line, "There are no notification targets.", as_json)
 
 
-@_notify_command
+@subcommand(notify_group)
 @click.argument("kind", type=click.Choice(config.KINDS))
 @click.argument("name")
 @_options
@@ -66,7 +70,7 @@ def add(**options: Any) -> None:
     save_entry(TARGETS, options, {**vars(config.Target("", "", "")), "recipients": []}, _read_target)
 
 
-@_notify_command
+@subcommand(notify_group)
 @click.argument("name")
 @_options
 @confirm_option
@@ -78,7 +82,7 @@ def change(**options: Any) -> None:
     save_entry(TARGETS, options, read=_read_target)
 
 
-@_notify_command
+@subcommand(notify_group)
 @click.argument("name")
 @confirm_option
 def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
@@ -86,7 +90,7 @@ def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
     save_change(lambda settings: TARGETS.removed(settings, name), as_json, confirm_within)
 
 
-@_notify_command
+@subcommand(notify_group)
 @click.argument("name")
 @click.pass_context
 def test(context: click.Context, name: str, as_json: bool) -> None:
@@ -98,7 +102,7 @@ def test(context: click.Context, name: str, as_json: bool) -> None:
     if as_json:
         print_json(answer)
     else:
-        say(describe_test(name, answer), err=not answer["delivered"])
+        echo(describe_test(name, answer), err=not answer["delivered"])
     if not answer["delivered"]:
         context.exit(1)
 

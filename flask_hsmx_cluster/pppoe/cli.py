@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import click
 
-from ..cli.base import Function, call, cluster, command, print_json, say
+from ..cli.base import call
+from ..core.cli.base import (
+    Function,
+    Section,
+    echo,
+    group,
+    print_json,
+    subcommand,
+)
 from ..settings.cli import confirm_option, list_entries, save_change, save_entry
 from ..values import Json
 from . import config
 from .web import CONNECTIONS, unknown_state
 
 
-@cluster.group("pppoe", short_help="Manage PPPoE connections.")
+@group("pppoe", Section.CONFIGURE, order=30, short_help="Manage PPPoE connections.")
 def pppoe_group() -> None:
     """Manage PPPoE connections.
 
     They are dialled on the active gateway only.
     """
-
-
-_pppoe_command = partial(command, group=pppoe_group)
 
 
 def _options(function: Function) -> Function:
@@ -42,13 +46,13 @@ def _options(function: Function) -> Function:
     return click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")(function)
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 def _list(as_json: bool) -> None:
     """List the connections and their status."""
     list_entries(CONNECTIONS, "connections", _line, "There are no PPPoE connections.", as_json)
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 @click.argument("name")
 @_options
 @confirm_option
@@ -62,7 +66,7 @@ def add(**options: Any) -> None:
     save_entry(CONNECTIONS, options, vars(config.Connection("", "", "", "")))
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 @click.argument("name")
 @_options
 @confirm_option
@@ -74,7 +78,7 @@ def change(**options: Any) -> None:
     save_entry(CONNECTIONS, options)
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 @click.argument("name")
 @confirm_option
 def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
@@ -82,7 +86,7 @@ def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
     save_change(lambda settings: CONNECTIONS.removed(settings, name), as_json, confirm_within)
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 @click.argument("name")
 def connect(name: str, as_json: bool) -> None:
     """Dial a connection now.
@@ -92,7 +96,7 @@ def connect(name: str, as_json: bool) -> None:
     _set_connected(name, True, as_json)
 
 
-@_pppoe_command
+@subcommand(pppoe_group)
 @click.argument("name")
 def disconnect(name: str, as_json: bool) -> None:
     """Disconnect a connection.
@@ -106,7 +110,7 @@ def _set_connected(name: str, on: bool, as_json: bool) -> None:
     answer = call("pppoe", name=name, connect=on)
     if as_json:
         return print_json(answer)
-    return say(f"{name} is being dialled." if on else f"{name} is disconnected.")
+    return echo(f"{name} is being dialled." if on else f"{name} is disconnected.")
 
 
 def _line(row: Json, state: Json | None) -> str:

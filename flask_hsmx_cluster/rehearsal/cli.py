@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import re
 import time
-from functools import partial
 
 import click
 
-from ..cli.base import Typed, call, cluster, command, print_json, say
+from ..cli.base import call
+from ..core.cli.base import (
+    Section,
+    echo,
+    group,
+    print_json,
+    subcommand,
+)
+from ..core.cli.options import Parsed
 from ..translate import format_time
 from ..values import Json
 from . import text as words
@@ -17,34 +24,31 @@ from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
 POLL_S = 0.5
 
 
-@cluster.group("rehearsal", short_help="Rehearse a failover and measure it.")
+@group("rehearsal", Section.OPERATE, order=40, short_help="Rehearse a failover and measure it.")
 def rehearsal() -> None:
     """Fail over on purpose, measure the outage that guests see, check the services and compare the data."""
 
 
-_rehearsal_command = partial(command, group=rehearsal)
-
-
-@_rehearsal_command
+@subcommand(rehearsal)
 def _status(as_json: bool) -> None:
     """Show checks, weekly window and sheets."""
     overview = call("rehearsal")
     if as_json:
         return print_json(overview)
     for finding in overview["obstacles"]:
-        say(f"✕ {finding['text']} {finding['remedy']}")
+        echo(f"✕ {finding['text']} {finding['remedy']}")
     if not overview["obstacles"]:
-        say("✓ A rehearsal can begin.")
+        echo("✓ A rehearsal can begin.")
     _print_window(overview["window"])
     for sheet in overview["sheets"]:
-        say(
+        echo(
             f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
             f"{words.longest_outage(sheet).text:>12}  {words.who(sheet)}"
         )
     return None
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.option(
     "--fail-back/--no-fail-back",
     default=None,
@@ -62,7 +66,7 @@ def _begin(fail_back: bool | None, wait: bool, as_json: bool) -> None:
         for state, line in words.steps(sheet):
             if state == "now" and not as_json and line.text not in shown:
                 shown.add(line.text)
-                say(f"{line.sign} {line.text}")
+                echo(f"{line.sign} {line.text}")
         time.sleep(POLL_S)
         sheet = call("rehearsal_sheet", id=sheet["id"])
     _print_sheet(sheet, as_json)
@@ -70,14 +74,16 @@ def _begin(fail_back: bool | None, wait: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 def _stop(as_json: bool) -> None:
     """Stop the rehearsal that is under way."""
     sheet = call("rehearsal_stop")
-    print_json(sheet) if as_json else say(f"Rehearsal {sheet['number']} stops. It still fails back if that was wished.")
+    print_json(sheet) if as_json else echo(
+        f"Rehearsal {sheet['number']} stops. It still fails back if that was wished."
+    )
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.argument("sheet_id", metavar="[ID]", default="")
 def _show(sheet_id: str, as_json: bool) -> None:
     """Show a sheet; by default the newest."""
@@ -91,9 +97,9 @@ def _read_time(text: str) -> str:
     return opens
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.argument("day", type=click.Choice(DAYS, case_sensitive=False))
-@click.argument("opens", metavar="HH:MM", type=Typed("datetime", _read_time))
+@click.argument("opens", metavar="HH:MM", type=Parsed("datetime", _read_time))
 @click.option("--zone", required=True, help="The time zone, such as Europe/Brussels or UTC.")
 @click.option("--fail-back/--no-fail-back", default=True, help="Default: fail back.")
 def _allow(day: str, opens: str, zone: str, fail_back: bool, as_json: bool) -> None:
@@ -104,13 +110,13 @@ def _allow(day: str, opens: str, zone: str, fail_back: bool, as_json: bool) -> N
     _print_change(call("rehearsal_allow", day=day, time=opens, zone=normalise_zone(zone), fail_back=fail_back), as_json)
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 def _disallow(as_json: bool) -> None:
     """Switch the weekly rehearsal off."""
     _print_change(call("rehearsal_disallow"), as_json)
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 def _dismiss(as_json: bool) -> None:
     """End the alarm of a failed rehearsal."""
     _print_change(call("rehearsal_dismiss"), as_json)
@@ -119,24 +125,24 @@ def _dismiss(as_json: bool) -> None:
 def _print_change(answer: Json, as_json: bool) -> None:
     if as_json:
         return print_json(answer)
-    _print_window(answer["window"]) if "window" in answer else say("The alarm is dismissed.")
-    return None if answer["delivered"] else say(words.undelivered())
+    _print_window(answer["window"]) if "window" in answer else echo("The alarm is dismissed.")
+    return None if answer["delivered"] else echo(words.undelivered())
 
 
 def _print_window(window: Json | None) -> None:
     if window is None:
-        return say("No weekly rehearsal is allowed.")
+        return echo("No weekly rehearsal is allowed.")
     allowed = f" Allowed by {window['by']}." if window["by"] else ""
     opens = f" Next: {format_time(window['opens_at'])}." if window["opens_at"] else ""
-    return say(f"{words.window(window)}{allowed}{opens}")
+    return echo(f"{words.window(window)}{allowed}{opens}")
 
 
 def _print_sheet(sheet: Json, as_json: bool) -> None:
     if as_json:
         return print_json(sheet)
-    say(f"{words.headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
-    say(f"  When: {format_time(sheet['began_at'], 'seconds')}")
-    say(f"  Who: {words.who(sheet)}")
+    echo(f"{words.headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
+    echo(f"  When: {format_time(sheet['began_at'], 'seconds')}")
+    echo(f"  Who: {words.who(sheet)}")
     lines = words.figures(sheet)
     lines += [
         (f"To {move['to']}, {found['address']} on {found['port']}", words.outage(found))
@@ -145,5 +151,5 @@ def _print_sheet(sheet: Json, as_json: bool) -> None:
     ]
     lines += [(f"{row['name']} on {row['gateway']}", words.service(row)) for row in sheet["services"]]
     for label, line in lines:
-        say(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
-    return say(f"  Active at the end: {sheet['active']}") if sheet["active"] else None
+        echo(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
+    return echo(f"  Active at the end: {sheet['active']}") if sheet["active"] else None

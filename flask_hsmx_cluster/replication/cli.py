@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import sys
-from functools import partial
 from pathlib import Path
 
 import click
 
-from ..cli.base import call, cluster, command, print_finding, print_json, say
-from ..cli.host_app import agent_config
+from ..cli.base import call
+from ..core.cli.base import (
+    Section,
+    command,
+    echo,
+    group,
+    print_finding,
+    print_json,
+    subcommand,
+)
 from ..extension import state
+from ..installation.host_app import agent_config
+from ..text import status as words
 from . import text as data_words
 
 
-@cluster.group("database", short_help="Manage PostgreSQL and the shared data.")
+@group("database", Section.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")
 def database() -> None:
     """Manage this gateway's PostgreSQL, the quarantine and archived data."""
 
@@ -34,7 +43,7 @@ def _stored(credentials: Path | None) -> Path:
     return credentials or state().config.state_dir / "database.json"
 
 
-@partial(command, group=database)
+@subcommand(database)
 @_dsn
 @click.option("--listen", multiple=True, metavar="ADDRESS", help="This gateway's address on the sync or backup link.")
 @_credentials
@@ -53,7 +62,7 @@ def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, 
         if as_json:
             print_json({"findings": [finding.as_dict() for finding in findings]})
         elif not findings:
-            say("PostgreSQL is ready.")
+            echo("PostgreSQL is ready.")
         else:
             for finding in findings:
                 print_finding(finding)
@@ -65,14 +74,14 @@ def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, 
         return print_json(done.as_dict())
     for change in done.changes:
         before = f" (before: {change.before})" if change.before else ""
-        say(f"{change.what}: {change.after}{before}")
+        echo(f"{change.what}: {change.after}{before}")
     if not done.changes:
-        say("Nothing to change.")
+        echo("Nothing to change.")
     if done.restart:
-        say("Now restart PostgreSQL, for example: systemctl restart postgresql")
+        echo("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
-@partial(command, group=database)
+@subcommand(database)
 @_dsn
 @_credentials
 @click.option("--force", is_flag=True, help="Proceed even if this gateway has not left its cluster.")
@@ -87,33 +96,57 @@ def unprepare(dsn: str | None, credentials: Path | None, force: bool, as_json: b
     if as_json:
         return print_json(done.as_dict())
     for what in done.removed:
-        say(f"Removed: {what}")
+        echo(f"Removed: {what}")
     for schema in done.kept:
-        say(f"Kept: archived data of this gateway. To delete it: DROP SCHEMA {schema} CASCADE")
+        echo(f"Kept: archived data of this gateway. To delete it: DROP SCHEMA {schema} CASCADE")
     if not done.removed:
-        say("Nothing to change.")
+        echo("Nothing to change.")
     if done.restart:
-        say("Now restart PostgreSQL, for example: systemctl restart postgresql")
+        echo("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
-@partial(command, group=database)
+@subcommand(database)
 def _status(as_json: bool) -> None:
     """Show the replication status."""
     found = call("status")
     if as_json:
         return print_json(found["data"])
     if found["cluster"] is None:
-        return say("This gateway is not in a cluster.")
+        return echo("This gateway is not in a cluster.")
     if found["data"] is None:
-        return say("The database is not shared. To share it, run: flask cluster database prepare")
+        return echo("The database is not shared. To share it, run: flask cluster database prepare")
     return print_data(data_words.describe(found))
 
 
 def print_data(summary: data_words.DataWords | None) -> None:
     if summary is None:
         return
-    say(f"Data: {summary.sign} {summary.text} {summary.remedy}".rstrip())
+    echo(f"Data: {summary.sign} {summary.text} {summary.remedy}".rstrip())
     if summary.progress:
-        say(f"  {summary.progress}")
+        echo(f"  {summary.progress}")
     for label, value in summary.facts:
-        say(f"  {label}: {value}")
+        echo(f"  {label}: {value}")
+
+
+@command(Section.DATA, order=30)
+def coverage(as_json: bool) -> None:
+    """Show which tables and columns are shared.
+
+    This works without the agent.
+    """
+    found = state().coverage()
+    if as_json:
+        return print_json(found.as_dict())
+    for table in found.tables:
+        rows = f" – rows: {table.rows}" if table.rows else ""
+        echo(f"{words.SHARED[table.kind][0]} {table.name}: {words.shared(table.kind)}{rows} ({table.why})")
+        for field in table.fields:
+            why = f" ({field.why})" if field.why else ""
+            key = ", key" if field.key else ""
+            echo(f"    {words.SHARED[field.kind][0]} {field.name}: {words.shared(field.kind)}{key}{why}")
+    for warning in found.warnings:
+        print_finding(warning)
+    echo(words.table_count(found.counts))
+    if not found.replicable:
+        echo(words.NOT_POSTGRESQL)
+    return None

@@ -4,29 +4,32 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
-from functools import partial
 
 import click
-from flask.cli import AppGroup, with_appcontext
+from flask.cli import AppGroup
 
-from ..cli.base import (
+from ..cli.base import call, int_range
+from ..core.cli.base import (
     Command,
     Function,
-    Time,
-    call,
-    cluster,
-    command,
-    in_force,
-    int_range,
-    print_differences,
+    Section,
+    echo,
+    json_option,
+    listed_in,
     print_json,
+    prints_output,
+    subcommand,
+)
+from ..errors import ChecksFailed, Finding
+from ..settings.cli_options import Time
+from ..settings.cli_saving import (
+    in_force,
+    print_differences,
     print_saved,
     print_unconfirmed,
     read_password,
     save,
-    say,
 )
-from ..errors import ChecksFailed, Finding
 from ..values import Json
 from ..verbs import CONFIRM_TIME, VERBS
 from . import differences, fields, parsing
@@ -68,7 +71,7 @@ def list_entries(
         print_json({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]})
     else:
         for text in [line(row, states.get(row["name"])) for row in rows] or [empty]:
-            say(text)
+            echo(text)
 
 
 confirm_option = click.option(
@@ -93,9 +96,8 @@ class _Settings(Command, AppGroup):
     """A command that also has subcommands."""
 
 
-@cluster.group(
-    "settings", cls=_Settings, invoke_without_command=True, short_help="Show, change or restore the settings."
-)
+@listed_in(Section.CONFIGURE, order=10)
+@click.group("settings", cls=_Settings, invoke_without_command=True, short_help="Show, change or restore the settings.")
 @click.option(
     "--set",
     "edits",
@@ -113,8 +115,8 @@ class _Settings(Command, AppGroup):
     help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.",
 )
 @_how_to_save
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-@with_appcontext
+@json_option
+@prints_output
 def _settings(
     edits: tuple[str, ...], keep: str | None, confirm_within: int | None, dry_run: bool, as_json: bool
 ) -> None:
@@ -138,26 +140,23 @@ def _settings(
         _print_settings(call("settings"))
 
 
-_subcommand = partial(command, group=_settings)
-
-
-@_subcommand
+@subcommand(_settings)
 def confirm(as_json: bool) -> None:
     """Keep the unconfirmed settings."""
     answer = call("confirm_settings")
     _report(answer, f"Revision {answer['revision']} is confirmed and stays in force.", as_json)
     if not answer["delivered"] and not as_json:
-        say("The other gateway is not reachable. If it is running and stays cut off, it restores the former settings.")
+        echo("The other gateway is not reachable. If it is running and stays cut off, it restores the former settings.")
 
 
-@_subcommand
+@subcommand(_settings)
 def revert(as_json: bool) -> None:
     """Undo the unconfirmed settings now."""
     answer = call("revert_settings")
     _report(answer, f"The former settings are back, as revision {answer['revision']}.", as_json)
 
 
-@_subcommand
+@subcommand(_settings)
 @click.option(
     "--before",
     type=int_range(VERBS["revisions"].arguments["before"]),
@@ -171,14 +170,14 @@ def revisions(before: int | None, as_json: bool) -> None:
         return print_json(found)
     for entry in found["revisions"]:
         who = "restored automatically" if entry["automatic"] else _saved_by(entry)
-        say(f"Revision {entry['revision']}{' (in force)' if entry['in_force'] else ''}, {entry['changed_at']}, {who}")
+        echo(f"Revision {entry['revision']}{' (in force)' if entry['in_force'] else ''}, {entry['changed_at']}, {who}")
         print_differences(entry)
     if found["more"]:
-        say(f"Older revisions: flask cluster settings revisions --before {found['revisions'][-1]['revision']}")
+        echo(f"Older revisions: flask cluster settings revisions --before {found['revisions'][-1]['revision']}")
     return None
 
 
-@_subcommand
+@subcommand(_settings)
 @click.argument("revision", type=int_range(VERBS["restore_revision"].arguments["revision"]))
 @_how_to_save
 def restore(revision: int, confirm_within: int | None, dry_run: bool, as_json: bool) -> None:
@@ -191,7 +190,7 @@ def _report(answer: Json, text: str, as_json: bool) -> None:
     if as_json:
         print_json(answer)
     else:
-        say(text)
+        echo(text)
 
 
 def _change(edits: tuple[str, ...], as_json: bool, how: Json) -> None:
@@ -211,17 +210,17 @@ def _saved_by(revision: Json) -> str:
 
 def _print_settings(held: Json) -> None:
     if not held["formed"]:
-        return say("This gateway is not in a cluster.")
+        return echo("This gateway is not in a cluster.")
     for label, text in differences.lines(held["settings"]).items():
-        say(f"{label + ':':32} {text}")
-    say(f"Revision {held['revision']}, {_saved_by(held)}.")
+        echo(f"{label + ':':32} {text}")
+    echo(f"Revision {held['revision']}, {_saved_by(held)}.")
     print_unconfirmed(held.get("unconfirmed"))
     if held["conflict"] is not None:
         mine, theirs = differences.sides(held)
-        say("Both gateways were changed while they could not reach each other. They differ in:")
+        echo("Both gateways were changed while they could not reach each other. They differ in:")
         for label, here, there in differences.differences(mine["settings"], theirs["settings"]):
-            say(f"  {label}: {here} here, {there} there")
-        say(
+            echo(f"  {label}: {here} here, {there} there")
+        echo(
             "Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
             "`--keep theirs`."
         )

@@ -81,8 +81,8 @@ except KeyError:
 def test_a_command_that_fails_in_a_unit_says_so_as_an_error() -> None:
     code = """
 from flask_hsmx_cluster import errors
-from flask_hsmx_cluster.cli import base
-base.complain(errors.ConfigError("It is wrong.", "Correct it."))
+from flask_hsmx_cluster.core.cli import base
+base.print_error(errors.ConfigError("It is wrong.", "Correct it."))
 """
     assert said(to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
     assert said(to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]

@@ -246,7 +246,7 @@ def test_an_agent_that_runs_and_cannot_be_reached_is_not_to_be_started(
 ) -> None:
     made = MagicMock()
     made.return_value.__enter__.return_value.connect.side_effect = PermissionError(13, "Permission denied")
-    monkeypatch.setattr("flask_hsmx_cluster.control.socket.socket", made)
+    monkeypatch.setattr("flask_hsmx_cluster.core.rpc.client.socket.socket", made)
     said = run(app, "status").stderr
     assert "restart the web app" in said
     assert "systemctl start" not in said

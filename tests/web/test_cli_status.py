@@ -6,7 +6,8 @@ import click
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.cli import base, cluster
+from flask_hsmx_cluster.cli import cluster
+from flask_hsmx_cluster.core.cli import base
 
 from .fake_agent import FakeAgent
 
@@ -73,7 +74,7 @@ def test_only_a_terminal_gets_colour(
 
 
 def test_help_lists_each_command_in_a_section(app: Flask, monkeypatch: pytest.MonkeyPatch) -> None:
-    sectioned = " ".join(base.SECTIONS.values()).split()
+    sectioned = list(base.HELP_POSITIONS)
     assert sorted(sectioned) == sorted(name for name, command in cluster.commands.items() if not command.hidden)
     monkeypatch.setitem(cluster.commands, "nodes", click.Command("nodes", help="The host's."))
     printed = app.test_cli_runner().invoke(args=["cluster", "--help"]).output

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.cli import operate
+from flask_hsmx_cluster.peer import cli as membership_cli
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
@@ -74,7 +74,7 @@ def test_the_command_shows_the_data_and_asks_only_a_person(
 ) -> None:
     offer(agent, warned)
     stdin = SimpleNamespace(isatty=lambda: terminal, readline=lambda: CODE)
-    monkeypatch.setattr(operate, "sys", SimpleNamespace(stdin=stdin, stdout=stdin, stderr=stdin))
+    monkeypatch.setattr(membership_cli, "sys", SimpleNamespace(stdin=stdin, stdout=stdin, stderr=stdin))
     command = ["cluster", "join", "192.168.254.2", *arguments, "--sync", "192.168.254.1/30@sync0"]
     result = app.test_cli_runner().invoke(args=command, input=f"{answer}\n")
     assert "Joining replaces this gateway's shared data with that of gateway-b" in result.stderr
@@ -89,7 +89,9 @@ def test_a_script_at_a_terminal_that_captures_the_output_is_not_asked(
 ) -> None:
     offer(agent, warned=True)
     streams = dict.fromkeys(("stdin", "stdout", "stderr"), SimpleNamespace(isatty=lambda: True))
-    monkeypatch.setattr(operate, "sys", SimpleNamespace(**streams | {captured: SimpleNamespace(isatty=lambda: False)}))
+    monkeypatch.setattr(
+        membership_cli, "sys", SimpleNamespace(**streams | {captured: SimpleNamespace(isatty=lambda: False)})
+    )
     command = ["cluster", "join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     assert app.test_cli_runner().invoke(args=command).exit_code == 0
     assert agent.settings is not None

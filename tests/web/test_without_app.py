@@ -22,8 +22,8 @@ from sqlalchemy.exc import InternalError, OperationalError
 from flask_hsmx_cluster import failover_requested
 from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.cli import agent as agent_cli
-from flask_hsmx_cluster.cli import console, host_app
-from flask_hsmx_cluster.installation import checks
+from flask_hsmx_cluster.cli import console
+from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.prepare import Removal
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
@@ -205,10 +205,9 @@ def test_the_check_names_the_guard_for_a_write_at_start(monkeypatch: pytest.Monk
 @pytest.mark.slow
 def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
-    code = (
-        "import flask.cli; from flask_hsmx_cluster.cli import host_app; host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
-    )
-    command = [sys.executable, "-c", code, "--app", str(tmp_path / "hanging.py"), "cluster", "status", "--json"]
+    code = "import flask.cli; from flask_hsmx_cluster.installation import host_app; host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
+        "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
+        "host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
     assert json.loads(result.stdout)["node"]["role"] == "active"
     assert "it takes more than" in result.stderr

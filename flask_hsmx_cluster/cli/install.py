@@ -3,29 +3,35 @@
 from __future__ import annotations
 
 import sys
-from functools import partial
 
 import click
 from flask.cli import ScriptInfo
 
-from ..cli.agent import _agent
-from ..cli.base import command, print_finding, print_json, say
+from ..core.cli.base import (
+    Section,
+    command,
+    echo,
+    print_finding,
+    print_json,
+    subcommand,
+)
 from ..extension import state
+from ..installation import machine
 from ..translate import gettext as _
-from . import machine
+from .agent import _agent
 
 
 def _print_changes(setup: machine.Installer, as_json: bool) -> None:
     if as_json:
         return print_json({"changes": [vars(change) for change in setup.changes], "restart_web": setup.restart_web})
     for change in setup.changes:
-        say(f"{change.what}: {change.now}")
+        echo(f"{change.what}: {change.now}")
     if not setup.changes:
-        say(_("Nothing to change."))
+        echo(_("Nothing to change."))
     return None
 
 
-@partial(command, group=_agent)
+@subcommand(_agent)
 @click.option(
     "--environment-file",
     "environment_files",
@@ -45,12 +51,12 @@ def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> 
     setup.install(machine.site_of(config, found.app_import_path if found else None, environment_files), pppoe)
     _print_changes(setup, as_json)
     if not as_json and setup.restart_web:
-        say(_("If the web app is running, restart it now so that it gets its new group."))
+        echo(_("If the web app is running, restart it now so that it gets its new group."))
     if not as_json and setup.renewed:
-        say(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
+        echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
 
 
-@partial(command, group=_agent)
+@subcommand(_agent)
 @click.option("--purge", is_flag=True, help="Also remove the agent's user, group and state directory.")
 @click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
 def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
@@ -63,20 +69,20 @@ def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
     _print_changes(setup, as_json)
 
 
-@command
+@command(Section.INSTALL, order=20)
 def check(as_json: bool) -> None:
     """Check this machine's installation.
 
     Run this as root.
     """
-    from . import checks  # it loads the database's driver
+    from ..installation import checks  # it loads the database's driver
 
     report = checks.check_machine()
     if as_json:
         print_json(report.as_dict())
     else:
         for step in report.steps:
-            say(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
+            echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
             for finding in step.findings:
                 print_finding(finding)
     if report.failed:

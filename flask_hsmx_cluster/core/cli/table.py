@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from ..text.status import SIGNS, Kind, visible
+from ...text.status import SIGNS, Kind, visible
 
 #: A text is never wrapped narrower than this, characters.
 MIN_WIDTH = 30

@@ -159,7 +159,7 @@ def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
 @contextmanager
 def _time_limit(args: Sequence[str]) -> Iterator[None]:
     """Become ``hsmx-cluster`` if the block takes too long. No exception would end a wait inside a database driver."""
-    command = [*worker.command(__package__), *args]
+    command = [*worker.command("flask_hsmx_cluster.cli"), *args]
     timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
     timer.start()
     try:

@@ -8,6 +8,7 @@ import click
 
 from .. import alarms
 from ..arbiter import text as arbiter_words
+from ..core.cli.table import Row, print_line, print_table
 from ..files import text as files_words
 from ..notify import text as notify_words
 from ..replication import text as data_words
@@ -15,7 +16,6 @@ from ..services import text as services_words
 from ..text import status as words
 from ..text.status import Kind
 from ..values import Json
-from .table import Row, print_line, print_table
 
 _ROLES: dict[str, Kind] = {"active": "ok", "passive": "ok", "unknown": "bad"}
 _READINGS: dict[str, Kind] = {"held": "ok", "answered": "ok", "blind": "plain"}

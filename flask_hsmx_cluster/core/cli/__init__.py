@@ -1,0 +1,1 @@
+"""What all commands of ``flask cluster`` share."""

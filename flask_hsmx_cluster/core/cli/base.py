@@ -1,0 +1,195 @@
+"""Declares the commands of ``flask cluster``, and prints their results and errors.
+
+A command returns an :class:`Output`, which is printed as text, or with ``--json`` as JSON::
+
+    @subcommand(files)
+    def sync_now() -> Output:
+        '''Compare and copy all files now.'''
+        return Output(send(SyncFiles()), "All files are being compared now.")
+"""
+
+from __future__ import annotations
+
+import getpass
+import inspect
+import json
+import os
+import sys
+from collections.abc import Callable
+from enum import Enum
+from functools import partial, wraps
+from typing import Any, TypeVar
+
+import click
+from flask.cli import AppGroup, with_appcontext
+
+from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
+from ...extension import state
+from ...logs import to_journal
+from ...text.status import visible
+from ..rpc.request import ControlRequest, Reply, unchecked_reply
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+ClickCommand = TypeVar("ClickCommand", bound=click.Command)
+
+
+class Section(Enum):
+    """The sections of ``--help``, in their order."""
+
+    STATE = "Show the state"
+    OPERATE = "Operate"
+    CONFIGURE = "Configure"
+    DATA = "Data and files"
+    MEMBERSHIP = "Form the cluster"
+    INSTALL = "Install"
+
+
+#: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Declarations add themselves.
+COMMANDS: dict[str, click.Command] = {}
+HELP_POSITIONS: dict[str, tuple[Section, int]] = {}
+
+
+class Output:
+    """The result of a command.
+
+    :param reply: what ``--json`` prints.
+    :param text: the line for people, or a function that prints the reply for them.
+    :param failed: the command exits with 1.
+    """
+
+    def __init__(self, reply: Reply, text: str | Callable[[Reply], None], failed: bool = False) -> None:
+        self.reply: object = reply
+        self.print_text: Callable[[], None] = partial(echo, text) if isinstance(text, str) else partial(text, reply)
+        self.failed = failed
+
+
+CommandFunction = Callable[..., Output | None]
+
+
+class Command(click.Command):
+    """A command that prints its :class:`Output`, and errors as messages instead of tracebacks."""
+
+    def invoke(self, ctx: click.Context) -> None:
+        try:
+            super().invoke(ctx)
+        except ClusterError as error:
+            self.report_error(ctx, error)
+            ctx.exit(1)
+
+    def report_error(self, ctx: click.Context, error: ClusterError) -> None:
+        if wants_json():
+            print_json({"error": error.as_dict()})
+        print_error(error)
+
+
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+def command(section: Section, order: int, cls: type[Command] = Command) -> Callable[[CommandFunction], Command]:
+    """Declare a function as a command of ``flask cluster``, at a position in a section of ``--help``."""
+    return lambda function: listed_in(section, order)(_make_command(function, cls))
+
+
+def subcommand(parent: click.Group) -> Callable[[CommandFunction], Command]:
+    """Declare a function as a command of a group."""
+
+    def declare(function: CommandFunction) -> Command:
+        declared = _make_command(function, Command)
+        parent.add_command(declared)
+        return declared
+
+    return declare
+
+
+def group(name: str, section: Section, order: int, **options: Any) -> Callable[[CommandFunction], AppGroup]:
+    """Declare a function as a group of commands. The options are Click's."""
+    return lambda function: listed_in(section, order)(click.group(name, cls=AppGroup, **options)(function))
+
+
+def listed_in(section: Section, order: int) -> Callable[[ClickCommand], ClickCommand]:
+    """Add a command that was made with Click's own decorators to ``flask cluster``."""
+
+    def register(declared: ClickCommand) -> ClickCommand:
+        COMMANDS[str(declared.name)] = declared
+        HELP_POSITIONS[str(declared.name)] = (section, order)
+        return declared
+
+    return register
+
+
+def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
+    """Make a command with the option ``--json`` out of a function. Its docstring begins with the short help."""
+    name = function.__name__.strip("_").replace("_", "-")
+    short_help = (function.__doc__ or "").strip().partition("\n")[0]
+    return click.command(name, cls=cls, short_help=short_help)(json_option(prints_output(function)))
+
+
+def prints_output(function: CommandFunction) -> Callable[..., None]:
+    """Run a command's function in the app's context, and print what it returns."""
+    legacy = {"as_json", "options"} & inspect.signature(function).parameters.keys()
+
+    @wraps(function)
+    def run(as_json: bool, **arguments: object) -> None:
+        output = function(**arguments, **({"as_json": as_json} if legacy else {}))
+        if output is None:
+            return
+        if as_json:
+            print_json(output.reply)
+        else:
+            output.print_text()
+        if output.failed:
+            sys.exit(1)
+
+    return with_appcontext(run)
+
+
+def wants_json() -> bool:
+    """Return whether the running command has ``--json``. It then asks no questions and prints no progress."""
+    return bool(click.get_current_context().params.get("as_json"))
+
+
+def may_prompt() -> bool:
+    """Return whether a person can answer a question."""
+    return not wants_json() and sys.stdin.isatty()
+
+
+def send(request: ControlRequest[Reply]) -> Reply:
+    """Send a request to this gateway's agent, and return its reply."""
+    return unchecked_reply(request, state().call(request.wire_name, **request.to_json()))
+
+
+def get_login_name() -> str:
+    """Return the name of the person at the command line, also behind ``sudo``."""
+    try:
+        return os.environ.get("SUDO_USER") or getpass.getuser()
+    except (KeyError, OSError):  # a user id without a name, as in a container
+        return f"uid {os.getuid()}"
+
+
+def echo(text: str, *, err: bool = False) -> None:
+    """Print a line of untrusted text."""
+    click.echo(visible(text), err=err)
+
+
+def print_json(data: object) -> None:
+    for line in json.dumps(data, indent=2, ensure_ascii=False).split("\n"):
+        echo(line)  # its escapes are valid JSON, too
+
+
+def print_error(error: ClusterError) -> None:
+    priority = "<3>" if to_journal() else ""  # syslog priority for journald
+    echo(f"{priority}Error: {error.message}", err=True)
+    if isinstance(error, ChecksFailed):
+        for finding in error.findings:
+            print_finding(finding, err=True)
+    elif error.remedy:
+        echo(f"{priority}{error.remedy}", err=True)
+
+
+def print_finding(finding: Finding | FindingJson, *, err: bool = False) -> None:
+    if not isinstance(finding, Finding):
+        finding = Finding(**finding)
+    location = f" [{finding.field}]" if finding.field else ""
+    echo(f"  {'✕' if finding.blocking else '!'} {finding.text}{location}", err=err)
+    if finding.remedy:
+        echo(f"    {finding.remedy}", err=err)

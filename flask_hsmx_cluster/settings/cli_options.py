@@ -1,0 +1,42 @@
+"""The options of the commands that change settings."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from ..core.cli.base import Function
+from ..core.cli.options import Parsed
+from . import fields, parsing
+
+END = Parsed("ADDRESS/PREFIX@PORT", fields.end)
+
+
+def ends(function: Function) -> Function:
+    """Add the options for this gateway's link addresses."""
+    for name, required, text in (
+        ("--service", False, "Own address in the guest network."),
+        ("--backup", False, "Own address on the backup link."),
+        ("--sync", True, "Own address on the sync link."),
+    ):
+        function = click.option(name, type=END, required=required, help=text)(function)
+    return function
+
+
+class Time(click.types.IntParamType):
+    """A duration, written in any unit and converted to a whole number of ``unit``."""
+
+    def __init__(self, unit: str, within: click.IntRange | None = None) -> None:
+        self._unit = unit
+        self._number = within or click.INT
+        self.name = self._number.name
+
+    def get_metavar(self, *args: Any, **options: Any) -> str:  # its arguments differ between versions of Click
+        return "TIME"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return self._number.convert(parsing.parse_time(str(value), self._unit), param, ctx)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
