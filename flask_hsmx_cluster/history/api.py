@@ -2,17 +2,161 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal, NotRequired, TypedDict
 
+from ..core.health.events import EventJson
 from ..core.rpc.request import ControlRequest, WebRequest
 from ..core.rpc.schema import Description
-from ..values import Json, between, matches, one_of
+from ..values import between, matches, named, one_of
 from .config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 
 SpanName = Annotated[str, one_of(*SPANS)]
 
 
-class GetHistory(ControlRequest[Json], name="history", timeout_s=10, rest="GET history"):
+class OutageJson(TypedDict):
+    """How long no gateway served: ``until`` the gateway ``node`` announced the addresses, or decided to take over."""
+
+    ms: int
+    until: Literal["announcement", "decision"]
+    node: str
+
+
+@named("Incident")
+class IncidentSummary(TypedDict):
+    """``kind``, ``node`` and ``text`` are those of its main event. A mark stands for ``more`` incidents near it."""
+
+    id: str
+    at: str
+    failover: bool
+    takeovers: int
+    severity: str
+    kind: str
+    node: str
+    text: str
+    outage: OutageJson | None
+    rehearsal: bool
+    user: str
+    more: NotRequired[int]
+
+
+class PeriodJson(TypedDict):
+    since: str
+    until: str
+    state: str
+
+
+class LaneJson(TypedDict):
+    """The roles of one gateway over time."""
+
+    node_id: str
+    name: str
+    periods: list[PeriodJson]
+
+
+class GapJson(TypedDict):
+    """A time without any active gateway. ``until`` is None while it lasts."""
+
+    since: str
+    until: str | None
+    all_off: bool
+    confirmed: bool
+    incident: str | None
+
+
+class IncidentList(TypedDict):
+    """``before`` asks for the next page; it is None on the last one."""
+
+    marks: list[IncidentSummary]
+    last_failover: IncidentSummary | None
+    incidents: list[IncidentSummary]
+    total: int
+    before: int | None
+
+
+class History(IncidentList):
+    """``problem`` says why records of the other gateway may be missing."""
+
+    span: str
+    since: str
+    until: str
+    lanes: list[LaneJson]
+    gaps: list[GapJson]
+    problem: str
+
+
+class IncidentEvent(EventJson):
+    """``offset_ms`` is how far its gateway's clock was ahead of this one. ``lead`` marks the incident's main event."""
+
+    offset_ms: int
+    node_id: str
+    lead: bool
+
+
+class IncidentDetails(IncidentSummary):
+    """``clock`` is the name of the gateway on whose clock all times are. ``previous`` and ``next`` are incident ids."""
+
+    events: list[IncidentEvent]
+    omitted: int
+    gateways: list[str]
+    clock: str
+    previous: str | None
+    next: str | None
+    problem: str
+
+
+class GraphPoint(TypedDict):
+    at: str
+    mean: float
+    max: float
+
+
+class Graphs(TypedDict):
+    """``series`` holds the points of each metric, by its name."""
+
+    span: str
+    since: str
+    until: str
+    step_s: int
+    series: dict[str, list[GraphPoint]]
+
+
+class SupportPart(TypedDict):
+    """``content`` is redacted JSON of any form: the other gateway may run another version."""
+
+    content: object
+
+
+class MissingPart(TypedDict):
+    gateway: str
+    part: str
+    why: str
+
+
+class SupportGateway(TypedDict):
+    """One gateway's parts of the support file. A part that is missing is None."""
+
+    name: str
+    node_id: str
+    versions: object
+    status: object
+    settings: object
+    configuration: object
+    journal: object
+    events: object
+
+
+class SupportFile(TypedDict):
+    format: int
+    created_at: str
+    created_on: str
+    note: str
+    agent_error: object
+    missing: list[MissingPart]
+    gateways: list[SupportGateway]
+    graphs: object
+
+
+class GetHistory(ControlRequest[History], name="history", timeout_s=10, rest="GET history"):
     """Roles and incidents of both gateways over a time span."""
 
     span: SpanName = "day"
@@ -20,19 +164,21 @@ class GetHistory(ControlRequest[Json], name="history", timeout_s=10, rest="GET h
     before: Annotated[int, between(1, 2**62), Description("The key `before` of the previous answer.")] | None = None
 
 
-class GetIncident(ControlRequest[Json], name="incident", timeout_s=15, rest="GET history/incident", slow=True):
+class GetIncident(
+    ControlRequest[IncidentDetails], name="incident", timeout_s=15, rest="GET history/incident", slow=True
+):
     """One incident with both gateways' events."""
 
     id: Annotated[str, matches(INCIDENT_ID), Description("Empty: the last failover.")] = ""
 
 
-class GetGraphs(ControlRequest[Json], name="graphs", timeout_s=10, rest="GET history/graphs"):
+class GetGraphs(ControlRequest[Graphs], name="graphs", timeout_s=10, rest="GET history/graphs"):
     """Round trip, loss, replication lag and WAL kept."""
 
     span: SpanName = "day"
 
 
-class GetSupportPart(ControlRequest[Json], name="support_part", changes=True, timeout_s=15, slow=True):
+class GetSupportPart(ControlRequest[SupportPart], name="support_part", changes=True, timeout_s=15, slow=True):
     """One part of the support file, of this gateway or of the other one."""
 
     part: Annotated[str, one_of(*SUPPORT_PARTS)]
@@ -40,5 +186,5 @@ class GetSupportPart(ControlRequest[Json], name="support_part", changes=True, ti
     after: Annotated[int, between(0, 2**62)] = 0
 
 
-class GetSupportFile(WebRequest[Json], name="support", changes=True, rest="GET support"):
+class GetSupportFile(WebRequest[SupportFile], name="support", changes=True, rest="GET support"):
     """One file for support, from both gateways."""

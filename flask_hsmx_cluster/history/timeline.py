@@ -12,7 +12,6 @@ from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from ..decision import reasons
-from ..rehearsal.run import RETURN_S
 from ..sentence import Sentence
 from ..values import Json
 from .archive import Head, Sample
@@ -53,7 +52,7 @@ _OUTAGES = (("announced", re.compile(r"(\d{1,12}) ms")), ("active", re.compile(r
 #: How long after each of its events a rehearsal may still move the role, s. A stopped one still fails back.
 _REHEARSAL_TAIL_S = {
     "rehearsal_begun": LONGEST_INCIDENT_S,
-    "rehearsal_stopped": RETURN_S,
+    "rehearsal_stopped": 60.0,
     "rehearsal_failed": HANDOVER_S,
     "rehearsal_passed": 0.0,
 }

@@ -2,17 +2,43 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
 from ..core.rpc.request import ControlRequest
-from ..values import Json, max_length
+from ..values import max_length
 
-STATUS = Section[list[Json]]("notify", default=[])
+
+class TargetStatus(TypedDict):
+    """One enabled target.
+
+    ``waiting`` counts its queued notices. ``delivered_s`` is the age of the last delivery, and ``next_s`` the time
+    until the next retry. ``speaks`` says whether this gateway is the one that sends.
+    """
+
+    name: str
+    waiting: int
+    failures: int
+    error: str
+    delivered_s: float | None
+    next_s: float | None
+    speaks: bool
+
+
+STATUS = Section[list[TargetStatus]]("notify", default=[])
+
+
+class DeliveryReport(TypedDict):
+    """``answer`` is the server's reply, or why the message did not arrive."""
+
+    delivered: bool
+    answer: str
+    took_ms: float
+    gateway: str
 
 
 class SendTestMessage(
-    ControlRequest[Json], name="notify_test", changes=True, timeout_s=40, rest="POST notify/test", slow=True
+    ControlRequest[DeliveryReport], name="notify_test", changes=True, timeout_s=40, rest="POST notify/test", slow=True
 ):
     """Send a test message."""
 

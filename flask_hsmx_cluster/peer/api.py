@@ -2,28 +2,85 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.status import Section
 from ..core.node.api import RelayedMessage
 from ..core.rpc.client import MAX_LINE
 from ..core.rpc.request import Arguments, ControlRequest
 from ..core.rpc.schema import Description
-from ..core.settings.json_form import LinkEndJson, SettingsArgument, read_object
+from ..core.settings.json_form import LinkEndJson, SettingsArgument, SettingsJson, read_object
+from ..errors import FindingJson
 from ..settings.api import SAVED
-from ..values import Json, max_length
+from ..values import max_length, named
+
+
+class PairingStatus(TypedDict):
+    expires_in_s: int
+
 
 #: None while no pairing code is valid.
-STATUS = Section[Json | None]("pairing")
+STATUS = Section[PairingStatus | None]("pairing")
 
 
-class CreateCluster(ControlRequest[Json], name="create", changes=True, timeout_s=30, rest="POST create", signal=SAVED):
+@named("Code")
+class PairingCode(TypedDict):
+    """``revision`` is that of a cluster that was just created. The REST API adds ``ignored_keys``."""
+
+    code: str
+    expires_in_s: float
+    revision: NotRequired[int]
+    ignored_keys: NotRequired[list[str]]
+
+
+@named("Inventory")
+class InventorySummary(TypedDict):
+    """A gateway's shared data. A count is None if that data is not shared, or not known."""
+
+    name: str
+    rows: int | None
+    files: int | None
+    more_files: bool
+    database_bytes: int | None
+
+
+class JoinPreview(TypedDict):
+    own: InventorySummary
+    peer: InventorySummary
+    findings: list[FindingJson]
+
+
+class JoinResult(TypedDict):
+    """``peer`` is the other gateway's name, and ``findings`` are warnings. The REST API adds ``ignored_keys``."""
+
+    settings: SettingsJson
+    peer: str
+    findings: list[FindingJson]
+    ignored_keys: NotRequired[list[str]]
+
+
+class LeaveResult(TypedDict):
+    left: bool
+    peer_informed: bool
+
+
+class ReplaceResult(TypedDict):
+    """The pairing code for the new gateway, and the name of the one that it replaces."""
+
+    code: str
+    expires_in_s: float
+    replaced: str
+
+
+class CreateCluster(
+    ControlRequest[PairingCode], name="create", changes=True, timeout_s=30, rest="POST create", signal=SAVED
+):
     """Create a cluster."""
 
     settings: SettingsArgument
 
 
-class CreatePairingCode(ControlRequest[Json], name="pairing_code", changes=True, rest="POST pairing-code"):
+class CreatePairingCode(ControlRequest[PairingCode], name="pairing_code", changes=True, rest="POST pairing-code"):
     """Create a new pairing code."""
 
 
@@ -34,14 +91,19 @@ class JoinArguments(Arguments):
 
 
 class PreviewJoin(
-    JoinArguments, ControlRequest[Json], name="join_preview", changes=True, timeout_s=60, rest="POST join-preview"
+    JoinArguments,
+    ControlRequest[JoinPreview],
+    name="join_preview",
+    changes=True,
+    timeout_s=60,
+    rest="POST join-preview",
 ):
     """Both gateways' rows and files, before a join replaces this gateway's."""
 
 
 class JoinCluster(
     JoinArguments,
-    ControlRequest[Json],
+    ControlRequest[JoinResult],
     name="join",
     changes=True,
     timeout_s=60,
@@ -52,7 +114,12 @@ class JoinCluster(
 
 
 class LeaveCluster(
-    ControlRequest[Json], name="leave", changes=True, timeout_s=15, rest="POST leave", signal=("left", "peer_informed")
+    ControlRequest[LeaveResult],
+    name="leave",
+    changes=True,
+    timeout_s=15,
+    rest="POST leave",
+    signal=("left", "peer_informed"),
 ):
     """Leave the cluster."""
 
@@ -60,7 +127,7 @@ class LeaveCluster(
 
 
 class ReplacePeer(
-    ControlRequest[Json],
+    ControlRequest[ReplaceResult],
     name="replace",
     changes=True,
     timeout_s=20,

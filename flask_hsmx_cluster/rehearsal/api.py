@@ -2,27 +2,147 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from ..core.rpc.request import ControlRequest
 from ..core.rpc.schema import Description
-from ..values import Json, matches, max_length, one_of
-from .sheet import SHEET_ID
+from ..errors import FindingJson
+from ..values import matches, max_length, named, one_of
+from .sheet import SHEET_ID, Result
 from .window import DAYS, MAX_ZONE, TIME_OF_DAY
 
 
-class GetRehearsals(ControlRequest[Json], name="rehearsal", rest="GET rehearsal"):
+@named("Outage")
+class OutageJson(TypedDict):
+    """The JSON form of :class:`.sheet.Outage`."""
+
+    address: str
+    port: str
+    method: str | None
+    ms: float | None
+    resolution_ms: float | None
+    ended: bool
+
+
+class FailoverJson(TypedDict):
+    to: str
+    took_ms: float
+    outages: list[OutageJson]
+
+
+class ServiceResultJson(TypedDict):
+    gateway: str
+    kind: str
+    name: str
+    state: str
+    problem: str
+
+
+class ComparisonJson(TypedDict):
+    equal: bool
+    tables: int
+    rows: int
+    unsettled: int
+    differing: list[str]
+
+
+class SheetSummary(TypedDict):
+    """A sheet without its details. :class:`.sheet.Sheet` has the meaning of each field."""
+
+    id: str
+    number: int
+    began_at: str
+    conductor: str
+    first: str
+    second: str
+    by: str
+    weekly: bool
+    fail_back: bool
+    shared: bool
+    revision: int
+    result: Result
+    step: str
+    failed_step: str | None
+    cause: str
+    remedy: str
+    data: ComparisonJson | None
+    active: str
+    ended_at: str | None
+    longest_outage: OutageJson | None
+
+
+@named("Sheet")
+class SheetJson(SheetSummary):
+    moves: list[FailoverJson]
+    services: list[ServiceResultJson]
+
+
+@named("Window")
+class WindowStatus(TypedDict):
+    """The weekly window. ``opens_at`` is None if this gateway does not know its time zone."""
+
+    day: str
+    time: str
+    zone: str
+    fail_back: bool
+    by: str
+    allowed_at: str
+    opens_at: str | None
+
+
+class Plan(TypedDict):
+    """What a rehearsal would do now: fail over from ``first`` to ``second``, and compare the data if it is ``shared``."""
+
+    first: str
+    second: str
+    preferred: str
+    fail_back: bool
+    shared: bool
+
+
+@named("Rehearsals")
+class RehearsalOverview(TypedDict):
+    """``running`` and ``alarm`` are ids: of the sheet that is under way, and of the one whose failure is an alarm."""
+
+    obstacles: list[FindingJson]
+    plan: Plan | None
+    running: str | None
+    alarm: str | None
+    window: WindowStatus | None
+    sheets: list[SheetSummary]
+
+
+class WindowChange(TypedDict):
+    """``delivered`` says whether the other gateway has the change."""
+
+    window: WindowStatus | None
+    delivered: bool
+
+
+class Dismissal(TypedDict):
+    """``dismissed`` is the id of the failed rehearsal's sheet."""
+
+    dismissed: str
+    delivered: bool
+
+
+class GetRehearsals(ControlRequest[RehearsalOverview], name="rehearsal", rest="GET rehearsal"):
     """Whether a rehearsal can begin, the weekly window and the sheets."""
 
 
-class GetSheet(ControlRequest[Json], name="rehearsal_sheet", rest="GET rehearsal/sheet"):
+class GetSheet(ControlRequest[SheetJson], name="rehearsal_sheet", rest="GET rehearsal/sheet"):
     """The sheet of a rehearsal."""
 
     id: Annotated[str, matches(f"^({SHEET_ID})?$"), Description("Empty: the newest.")] = ""
 
 
 class BeginRehearsal(
-    ControlRequest[Json], name="rehearsal_begin", changes=True, timeout_s=45, rest="POST rehearsal/begin", slow=True
+    ControlRequest[SheetJson],
+    name="rehearsal_begin",
+    changes=True,
+    timeout_s=45,
+    rest="POST rehearsal/begin",
+    slow=True,
 ):
     """Begin a rehearsal; it answers before the failover."""
 
@@ -30,13 +150,18 @@ class BeginRehearsal(
 
 
 class StopRehearsal(
-    ControlRequest[Json], name="rehearsal_stop", changes=True, timeout_s=10, rest="POST rehearsal/stop", slow=True
+    ControlRequest[SheetJson], name="rehearsal_stop", changes=True, timeout_s=10, rest="POST rehearsal/stop", slow=True
 ):
     """Stop the rehearsal."""
 
 
 class AllowWindow(
-    ControlRequest[Json], name="rehearsal_allow", changes=True, timeout_s=20, rest="POST rehearsal/allow", slow=True
+    ControlRequest[WindowChange],
+    name="rehearsal_allow",
+    changes=True,
+    timeout_s=20,
+    rest="POST rehearsal/allow",
+    slow=True,
 ):
     """Allow a rehearsal each week."""
 
@@ -47,7 +172,7 @@ class AllowWindow(
 
 
 class DisallowWindow(
-    ControlRequest[Json],
+    ControlRequest[WindowChange],
     name="rehearsal_disallow",
     changes=True,
     timeout_s=20,
@@ -58,6 +183,11 @@ class DisallowWindow(
 
 
 class DismissFailure(
-    ControlRequest[Json], name="rehearsal_dismiss", changes=True, timeout_s=20, rest="POST rehearsal/dismiss", slow=True
+    ControlRequest[Dismissal],
+    name="rehearsal_dismiss",
+    changes=True,
+    timeout_s=20,
+    rest="POST rehearsal/dismiss",
+    slow=True,
 ):
     """End the alarm of a failed rehearsal."""

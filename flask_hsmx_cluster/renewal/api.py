@@ -2,26 +2,96 @@
 
 from __future__ import annotations
 
+from typing import Literal, NotRequired, TypedDict
+
 from ..core.health.status import Section
 from ..core.rpc.request import ControlRequest
-from ..values import Json
+from ..errors import FindingJson
+from ..values import named
+from .certificate import CertificateJson, Severity, Validity
 from .guide import Kind
 
-STATUS = Section[Json]("renewal")
+
+class CertificateStatus(CertificateJson):
+    days_left: int
+    validity: Validity
+    severity: Severity | None
 
 
-class GetRenewal(ControlRequest[Json], name="renewal", rest="GET renewal"):
+class BaselineStatus(TypedDict):
+    """What a gateway had when the renewal began."""
+
+    fingerprint: str
+    not_after: int
+    firmware: str
+    version: str
+
+
+class GatewayStatus(TypedDict):
+    """One gateway. The optional keys are there if it is ``known``: it has reported, ``age_s`` ago."""
+
+    node: str
+    name: str
+    own: bool
+    role: str
+    renewed: bool
+    before: BaselineStatus | None
+    known: bool
+    age_s: NotRequired[float | None]
+    https: NotRequired[bool]
+    problem: NotRequired[str]
+    certificate: NotRequired[CertificateStatus | None]
+    firmware: NotRequired[str]
+    version: NotRequired[str]
+    protocol: NotRequired[int]
+
+
+class StepStatus(TypedDict):
+    """One step of a renewal. ``node`` and ``name`` are those of its gateway."""
+
+    key: str
+    node: str
+    name: str
+    state: Literal["done", "now", "next"]
+    note: str
+
+
+@named("Renewal")
+class RenewalStatus(TypedDict):
+    """Both gateways, and the progress of a renewal. ``kind`` is None while none is under way."""
+
+    kind: Kind | None
+    began_at: str
+    by: str
+    ended_at: str
+    first: str
+    finished: bool
+    steps: list[StepStatus]
+    may_fail_over: bool
+    checks: list[FindingJson]
+    gateways: list[GatewayStatus]
+
+
+STATUS = Section[RenewalStatus]("renewal")
+
+
+class GetRenewal(ControlRequest[RenewalStatus], name="renewal", rest="GET renewal"):
     """Certificates, versions and a renewal that is under way."""
 
 
 class ReadCertificates(
-    ControlRequest[Json], name="renewal_look", changes=True, timeout_s=20, rest="POST renewal/look", slow=True
+    ControlRequest[RenewalStatus], name="renewal_look", changes=True, timeout_s=20, rest="POST renewal/look", slow=True
 ):
     """Read both certificates again."""
 
 
 class BeginRenewal(
-    ControlRequest[Json], name="renewal_begin", changes=True, timeout_s=30, rest="POST renewal/begin", slow=True
+    ControlRequest[RenewalStatus],
+    name="renewal_begin",
+    changes=True,
+    timeout_s=30,
+    rest="POST renewal/begin",
+    slow=True,
 ):
     """Begin a renewal."""
 
@@ -29,6 +99,6 @@ class BeginRenewal(
 
 
 class EndRenewal(
-    ControlRequest[Json], name="renewal_end", changes=True, timeout_s=20, rest="POST renewal/end", slow=True
+    ControlRequest[RenewalStatus], name="renewal_end", changes=True, timeout_s=20, rest="POST renewal/end", slow=True
 ):
     """End the renewal."""

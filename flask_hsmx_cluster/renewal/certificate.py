@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal, TypedDict
 
-from ..values import Json, between, matches, max_length, printable, read, write
+from ..values import between, matches, max_length, printable, read, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
@@ -23,6 +22,14 @@ MAX_NAMES = 20
 MAX_CHARACTERS = 253
 Names = Annotated[tuple[Annotated[str, printable(MAX_CHARACTERS)], ...], max_length(MAX_NAMES)]
 Timestamp = Annotated[int, between(1 - 2**40, 2**40 - 1)]
+
+
+class CertificateJson(TypedDict):
+    fingerprint: str
+    names: list[str]
+    issuer: str
+    not_before: int
+    not_after: int
 
 
 @dataclass(frozen=True)
@@ -65,9 +72,10 @@ class Certificate:
             return "critical"
         return "warning" if left_s < min(WARNING_DAYS * DAY_S, WARNING_SHARE * self.lifetime_s) else None
 
-    def as_dict(self) -> Json:
-        return dict(write(self))
+    def as_dict(self) -> CertificateJson:
+        data: CertificateJson = write(self)
+        return data
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> Certificate:
+    def from_dict(cls, data: object) -> Certificate:
         return read(cls, data)
