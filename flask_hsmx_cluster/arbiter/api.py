@@ -1,9 +1,26 @@
-"""The requests to the arbiter's worker, and the arbiter's section of the status."""
+"""The arbiter's section of the status, and the request that configures its worker."""
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 from ..core.health.status import Section
-from ..values import Json
+from ..core.rpc.request import WorkerRequest
+
+
+class ArbiterStatus(TypedDict):
+    required: bool
+    answers: bool
+    since_s: float  #: since it began or ceased to answer
+    text: str  #: why it does not answer
+    word: str | None  #: its last verdict in the pending decision
+
 
 #: None without an arbiter.
-STATUS = Section[Json | None]("arbiter")
+STATUS = Section[ArbiterStatus | None]("arbiter")
+
+
+class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
+    """Give the worker the arbiter's endpoints and certificates."""
+
+    stated: str  #: an :class:`.ArbiterConfig` as JSON

@@ -1,23 +1,87 @@
-"""The requests about file synchronisation, and its section of the status."""
+"""The operator's requests about file synchronisation, and its section of the status."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
 from ..core.rpc.request import ControlRequest
-from ..values import Json, max_length
+from ..values import max_length
+
+
+class LastPass(TypedDict):
+    ago_s: float
+    seconds: float
+    files: int
+    size: int
+    deleted: int
+    whole: bool  #: it was a full pass
+    host: str
+
+
+class TreeStatus(TypedDict):
+    """One declared directory. :func:`.status.tree_status` lists the states. Sizes are in bytes."""
+
+    name: str
+    path: str
+    state: str
+    files: int
+    size: int
+    left_out: int  #: links, special files and files that are too large
+    unreadable: list[str]
+    unreadable_count: int
+    alike_at: str  #: when both gateways last had the same files; empty: not yet
+    asks: int  #: deletions that await approval
+    of: int  #: local files at that time
+    examples: list[str]  #: a few of those deletions
+    error: str
+    remedy: str
+    aside: str  #: where differing files were archived
+    last: LastPass | None
+
+
+class CopyProgress(TypedDict):
+    """The totals are 0 unless it is a full pass."""
+
+    tree: str
+    files: int
+    size: int
+    of_files: int
+    of_size: int
+
+
+class FilesStatus(TypedDict):
+    role: str
+    way: str  #: the transport: ``ssh`` or ``rsync``
+    problem: str
+    remedy: str
+    progress: CopyProgress | None
+    trees: list[TreeStatus]
+
 
 #: None if no directory is declared.
-STATUS = Section[Json | None]("files")
+STATUS = Section[FilesStatus | None]("files")
 
 
-class SyncFiles(ControlRequest[Json], name="files_sync", changes=True, rest="POST files/sync"):
+class SyncResult(TypedDict):
+    begun: bool
+
+
+class SyncFiles(ControlRequest[SyncResult], name="files_sync", changes=True, rest="POST files/sync"):
     """Synchronise all files now."""
 
 
+class AllowedDeletions(TypedDict):
+    allowed: int
+
+
 class AllowDeletions(
-    ControlRequest[Json], name="files_allow", changes=True, timeout_s=10, rest="POST files/allow-deletions", slow=True
+    ControlRequest[AllowedDeletions],
+    name="files_allow",
+    changes=True,
+    timeout_s=10,
+    rest="POST files/allow-deletions",
+    slow=True,
 ):
     """Approve pending file deletions."""
 

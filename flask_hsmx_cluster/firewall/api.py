@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal, TypedDict
 
 from ..core.rpc.request import Arguments, ControlRequest
-from ..values import Json, max_length
-from .rules import MOST_PEERS
+from ..errors import FindingJson
+from ..values import max_length, named
+from .rules import MOST_PEERS, RuleJson, ServiceJson
 
 PeerAddresses = Annotated[list[Annotated[str, max_length(64)]], max_length(MOST_PEERS)]
+
+
+@named("Firewall")
+class FirewallReport(TypedDict):
+    rules: list[RuleJson]
+    services: list[ServiceJson]
+    nftables: str
+    iptables: str
+    firmware: str
+    peer_firmware: str  #: empty if it is not known
+    findings: list[FindingJson]
+    closes: bool | None  #: whether the kernel's rules block anything; None: they cannot be read
+    table: Literal["off", "kept", "waits"]  #: the agent's own table
 
 
 class FirewallQuery(Arguments):
@@ -16,7 +30,12 @@ class FirewallQuery(Arguments):
 
 
 class GetFirewall(
-    ControlRequest[Json], name="firewall", timeout_s=10, rest="GET firewall", query=FirewallQuery, own_view=True
+    ControlRequest[FirewallReport],
+    name="firewall",
+    timeout_s=10,
+    rest="GET firewall",
+    query=FirewallQuery,
+    own_view=True,
 ):
     """The firewall rules for the other gateway."""
 

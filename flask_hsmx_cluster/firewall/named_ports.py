@@ -16,9 +16,11 @@ from typing import Any
 
 from ..linux import nftables
 from ..linux.nftables import ToolFailed
-from ..networks.proxy_guard import MARK as PROXY_MARK
 from ..sentence import printable_only
 from . import dnsmasq
+
+#: The packet mark by which the agent's own routing rules select.
+PROXY_MARK = 0x48534D58
 
 
 class Need(Enum):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Literal
+from typing import Literal, TypedDict
 
 from ..files.config import FIRST_WITH_SSH, numbers
 from ..settings.model import LinkKind, Settings
@@ -38,6 +38,17 @@ class Use(StrEnum):
 _OVER_SERVICE = (Use.SETTINGS, Use.HEARTBEATS)
 
 
+class ServiceJson(TypedDict):
+    use: str
+    protocol: str
+    port: int
+
+
+class RuleJson(ServiceJson):
+    source: str
+    link: str  #: the kind of link; empty if it is not known
+
+
 @dataclass(frozen=True)
 class Service:
     """A local port that the peer connects to."""
@@ -46,8 +57,7 @@ class Service:
     protocol: Protocol
     port: int
 
-    def as_dict(self) -> dict[str, object]:
-        """Serialise for the peer."""
+    def as_dict(self) -> ServiceJson:
         return {"use": str(self.use), "protocol": self.protocol, "port": self.port}
 
     @property
@@ -72,8 +82,7 @@ class Rule:
     source: Address
     kind: LinkKind | None = None
 
-    def as_dict(self) -> dict[str, object]:
-        """Serialise for the verb ``firewall``."""
+    def as_dict(self) -> RuleJson:
         return {**self.service.as_dict(), "source": str(self.source), "link": self.kind or ""}
 
 

@@ -1,17 +1,43 @@
-"""The requests about PPPoE connections, and their section of the status."""
+"""The operator's request about PPPoE connections, and their section of the status."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
 from ..core.rpc.request import ControlRequest
-from ..values import Json, max_length
-
-STATUS = Section[list[Json]]("pppoe", default=[])
+from ..values import max_length
 
 
-class SetConnection(ControlRequest[Json], name="pppoe", changes=True, timeout_s=10, rest="POST pppoe", slow=True):
+class ConnectionStatus(TypedDict):
+    """``address``, ``router`` and ``interface`` are empty unless it is up."""
+
+    name: str
+    port: str
+    state: str  #: ``off``, ``down``, ``waiting``, ``dialling``, ``up``, ``ending``, ``held`` or ``error``
+    text: str
+    fault: str
+    since_s: float
+    attempts: int
+    address: str
+    router: str
+    interface: str
+    session: int
+    concentrator_mac: str
+    mac: str
+
+
+STATUS = Section[list[ConnectionStatus]]("pppoe", default=[])
+
+
+class ConnectionResult(TypedDict):
+    name: str
+    connect: bool
+
+
+class SetConnection(
+    ControlRequest[ConnectionResult], name="pppoe", changes=True, timeout_s=10, rest="POST pppoe", slow=True
+):
     """Dial a PPPoE connection, or disconnect it."""
 
     name: Annotated[str, max_length(32)]

@@ -1,9 +1,113 @@
-"""The requests about services, hooks and checks, and their section of the status."""
+"""The section of the status about services, hooks and checks. A key that is not required came after version 0.1.0."""
 
 from __future__ import annotations
 
+from typing import NotRequired, TypedDict
+
 from ..core.health.status import Section
-from ..values import Json
+
+
+class ServiceStatus(TypedDict):
+    name: str
+    runs_on: str
+    when: str
+    wanted: bool  #: it should run in this role
+    runs: bool
+    state: str  #: ``runs``, ``stopped``, ``changes`` or ``failed``
+    since_s: float
+    restarts: int
+    problem: str
+    stale: NotRequired[str]  #: why its refresh failed
+
+
+class HookStatus(TypedDict):
+    name: str
+    step: str
+    order: int
+    limit_s: float
+    state: str  #: ``not_called``, ``done`` or ``failed``
+    called_s: float | None
+    took_ms: float | None
+    problem: str
+
+
+class CheckStatus(TypedDict):
+    name: str
+    moves_role: bool
+    every_s: float
+    state: str  #: ``unknown``, ``good`` or ``bad``
+    problem: str
+    checked_s: float | None
+
+
+class ProbeResult(TypedDict):
+    state: str  #: ``unknown``, ``good``, ``doubtful`` or ``bad``
+    problem: str
+    upstream: bool  #: the cause seems to lie beyond the gateway
+
+
+class GuestCheckStatus(TypedDict):
+    name: str
+    kind: NotRequired[str]
+    port: str
+    address: str  #: empty if the port has no shared address
+    active: bool  #: the role in which it was probed
+    served: ProbeResult  #: what guests get at the shared address
+    standby: ProbeResult  #: this gateway's self-test
+
+
+class AlarmJson(TypedDict):
+    """The fields of an :class:`.Alarm`."""
+
+    key: str
+    severity: str
+    text: str
+    remedy: str
+
+
+class ConntrackCommit(TypedDict):
+    took_ms: float
+    entries: int | None
+
+
+class ConntrackStatus(TypedDict, total=False):
+    """Empty before the worker's first report. Without conntrackd it has only ``state``."""
+
+    state: str  #: ``absent``, ``off``, ``down`` or ``running``
+    active: bool
+    problem: str
+    remedy: str
+    entries: dict[str, int]  #: the number of connections: ``own`` and ``peer``
+    last_commit: ConntrackCommit | None
+    alarms: list[AlarmJson]
+    hears: bool  #: the peer's messages arrive
+    heard_at: float | None
+    silent: list[str]  #: the ports on which nothing arrives
+
+
+class PassiveInternetStatus(TypedDict, total=False):
+    """Empty before the worker's first report. The last three keys are the result of a probe."""
+
+    state: str  #: ``off``; ``lending`` while active; ``unknown``, ``reachable`` or ``unreachable`` while passive
+    host: str
+    port: int
+    took_ms: float
+    through_peer: bool
+    problem: str
+
+
+class ServicesStatus(TypedDict):
+    problem: str  #: of the worker as a whole
+    remedy: str
+    stage: str
+    services: list[ServiceStatus]
+    hooks: list[HookStatus]
+    hooks_ready: bool
+    checks: list[CheckStatus]
+    guest_checks: NotRequired[list[GuestCheckStatus]]
+    conntrack: ConntrackStatus
+    passive_internet: PassiveInternetStatus
+
 
 #: None where nothing follows the role, nor could.
-STATUS = Section[Json | None]("services")
+STATUS = Section[ServicesStatus | None]("services")

@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import Annotated, Any, TypeVar
 
@@ -248,6 +249,12 @@ class ServicesConfig(JsonConfig):
 
     def __bool__(self) -> bool:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
+
+
+@lru_cache(maxsize=1)
+def declared_services(text: str) -> ServicesConfig:
+    """Return the firmware's declarations from the agent's configuration; empty ones if it has none."""
+    return ServicesConfig.from_json(text) if text else ServicesConfig()
 
 
 def service_from(data: object) -> Service:

@@ -1,0 +1,94 @@
+"""The requests between the gateways about files. A gateway that declares no directories knows none of them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from types import MappingProxyType
+from typing import Annotated, TypedDict
+
+from ..core.rpc.request import PeerRequest
+from ..errors import RequestRefused
+from ..values import between, matches, max_length
+from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_inside
+from .ssh import public_key
+
+
+def _read_key(text: object) -> str:
+    try:
+        return public_key(text)
+    except RequestRefused:
+        raise ValueError("expected an ssh public key") from None
+
+
+def _read_paths(paths: object) -> list[str] | None:
+    """A path outside its tree stands for the whole tree."""
+    return paths if isinstance(paths, list) and len(paths) <= MAX_PATHS and all(map(is_inside, paths)) else None
+
+
+_TreeName = Annotated[str, max_length(32)]
+#: Empty if the tree cannot be read.
+_Digest = Annotated[str, matches("([0-9a-f]{64})?")]
+_Digests = Annotated[dict[_TreeName, _Digest], max_length(MAX_TREES)]
+_DeletionCounts = Annotated[Mapping[_TreeName, Annotated[int, between(1, 2**31 - 1)]], max_length(MAX_TREES)]
+
+
+class Credentials(TypedDict):
+    """What the other gateway needs to pull from this one, and to let it pull."""
+
+    key: Annotated[str, _read_key]
+    host_key: Annotated[str, lambda key: _read_key(key) if key else ""]
+    secret: Annotated[str, matches("[0-9a-f]{32,128}")]
+
+
+class CredentialsReply(TypedDict):
+    facts: Credentials
+
+
+class ExchangeCredentials(PeerRequest[CredentialsReply], name="files_facts", timeout_s=3.0):
+    """Send this gateway's credentials, and get the other gateway's."""
+
+    facts: Credentials
+
+
+@dataclass(frozen=True)
+class TreeDetails:
+    """What a gateway reports of a tree beside its digest. Versions up to 0.2.0 report none.
+
+    :param modes: the digest of the modes.
+    :param age_s: since the tree was last checked for changes.
+    :param unreadable: it has files that cannot be read.
+    :param links: the fingerprints of its links to data that both gateways have.
+    """
+
+    modes: _Digest = ""
+    age_s: Annotated[int, between(0, 2**31 - 1)] = 0
+    unreadable: bool = False
+    links: Annotated[tuple[Annotated[str, matches("[0-9a-f]{16}")], ...], max_length(MAX_LINKS)] = ()
+
+
+_Details = Annotated[Mapping[_TreeName, TreeDetails], max_length(MAX_TREES)]
+
+
+@dataclass(frozen=True)
+class DigestsReply:
+    role: str
+    trees: _Digests
+    details: _Details = field(default_factory=dict)
+
+
+class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3.0):
+    """Send the passive gateway's digests, and get the active gateway's."""
+
+    trees: _Digests
+    details: _Details = MappingProxyType({})
+    questions: _DeletionCounts = MappingProxyType({})  #: deletions that await approval
+
+
+class PullChanges(PeerRequest[None], name="files_changed", timeout_s=3.0):
+    """Have the passive gateway pull files that have changed."""
+
+    incarnation: Annotated[str, max_length(64)]  #: identifies the worker that counts ``revision``
+    revision: int  #: a gap means that a request was lost
+    #: The changed paths; None: the whole tree.
+    trees: Annotated[dict[_TreeName, Annotated[list[str] | None, _read_paths]], max_length(MAX_TREES)]

@@ -1,0 +1,161 @@
+"""The agent's requests to the files worker, and that worker's events. Times ending in ``at`` are boot times, s."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal, TypedDict
+
+from ..core.rpc.request import WorkerRequest
+from ..services.worker_api import ParticipantKey, ParticipantReport
+
+
+@dataclass(frozen=True)
+class PeerKeys:
+    """The peer's credentials and addresses.
+
+    :param key: its client's public key; ``host_key``: its sshd's; ``secret``: its rsync daemon's password.
+    """
+
+    key: str = ""
+    host_key: str = ""
+    secret: str = ""
+    addresses: tuple[str, ...] = ()
+
+
+class OwnKeys(TypedDict):
+    key: str
+    secret: str
+
+
+class Configure(WorkerRequest[OwnKeys], name="configure"):
+    """Apply the declared trees, the role and the peer's credentials. It also restarts a dead rsync daemon."""
+
+    files: str  #: a :class:`.Files` as JSON
+    state_dir: str
+    role: str
+    way: str  #: the transport: ``ssh`` or ``rsync``
+    own: list[str]  #: the local address of each link
+    peer: PeerKeys
+
+
+class RevokeAccess(WorkerRequest[None], name="forget"):
+    """Delete the keys and end all access, after the other gateway or this one has left the cluster."""
+
+    state_dir: str
+
+
+class Pull(WorkerRequest[None], name="pull"):
+    """Queue passes."""
+
+    routes: list[tuple[str, str]]  #: the local and the peer's address of each link, best first
+    trees: dict[str, list[str] | None]  #: the paths to pull; None: a full pass
+    repair: bool = False  #: compare contents instead of sizes and times
+
+
+class AllowDeletions(WorkerRequest[None], name="allow"):
+    """Approve this many deletions for a tree's next pass."""
+
+    tree: str
+    deletions: int
+
+
+class SummaryJson(TypedDict, total=False):
+    """The fields of a :class:`.Summary`. A worker of an older version has fewer."""
+
+    digest: str
+    files: int
+    size: int
+    left_out: int
+    unreadable: list[str]
+    unreadable_count: int
+    modes: str
+    unwritable: list[str]
+    unprotected: list[str]
+    links: list[tuple[str, str]]
+    unwatched: int
+    problem: str
+    remedy: str
+
+
+class PullResultJson(TypedDict, total=False):
+    """The fields of a :class:`.PullResult`; empty before the first pass."""
+
+    at: float
+    seconds: float
+    files: int
+    size: int
+    deleted: int
+    whole: bool
+    error: str
+    remedy: str
+    partly: str
+    asks: int
+    of: int
+    examples: list[str]
+    aside: str
+    host: str
+
+
+class PullProgressJson(TypedDict):
+    """The fields of a :class:`.PullProgress`."""
+
+    tree: str
+    whole: bool
+    files: int
+    size: int
+    of_files: int
+    of_size: int
+    began_at: float
+
+
+class PullReport(TypedDict, total=False):
+    """Empty until the worker is configured."""
+
+    results: dict[str, PullResultJson]
+    progress: PullProgressJson | None  #: of the oldest running pass
+    busy: bool  #: a pass is running or queued
+    in_full_pass: list[str]
+    pulled_at: dict[str, float]  #: the start of the last pass that succeeded
+    complete: list[str]  #: the last full pass left nothing out, and no pass has failed since
+
+
+class WorkerReport(PullReport, total=False):
+    """The agent has an empty one before its first request."""
+
+    incarnation: str
+    revision: int
+    trees: dict[str, SummaryJson]  #: empty until all trees have been scanned
+    checked_at: dict[str, float]
+    now: float
+
+
+class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=5.0):
+    """Return the state of the trees and of the passes."""
+
+    there: dict[str, str] | None = None  #: the peer's latest digests
+
+
+class ChangedEvent(TypedDict):
+    """Files have changed on the active gateway. The keys are those of :class:`.PullChanges`."""
+
+    event: Literal["changed"]
+    incarnation: str
+    revision: int
+    trees: dict[str, list[str] | None]
+
+
+class TreeEvent(TypedDict):
+    """A pass has ended, or another program has changed a file on the passive gateway."""
+
+    event: Literal["pulled", "changed_here"]
+    tree: str
+
+
+@dataclass(frozen=True)
+class FileSyncSetup:
+    """The set-up of the participant in the services worker: where the files worker listens for steps."""
+
+    socket: str = ""
+
+
+FILE_SYNC = ParticipantKey[ParticipantReport]("files")

@@ -1,0 +1,51 @@
+"""The requests between the gateways about PPPoE connections and their sessions."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..core.rpc.request import PeerRequest
+from ..values import between, matches, max_length
+from .api import ConnectionResult
+from .config import MAX_CONNECTIONS
+
+_Mac = Annotated[str, matches("[0-9a-f]{2}(:[0-9a-f]{2}){5}")]
+
+
+@dataclass(frozen=True)
+class Session:
+    """What is needed to terminate the session of a connection at the provider."""
+
+    refuses_unknown_keys = True
+
+    name: Annotated[str, max_length(32)]
+    session: Annotated[int, between(1, 0xFFFE)]
+    concentrator_mac: _Mac
+    mac: _Mac
+
+
+_Sessions = Annotated[list[Session], max_length(MAX_CONNECTIONS)]
+
+
+class PeerSetConnection(PeerRequest[ConnectionResult], name="pppoe"):
+    """Have the active gateway dial a connection, or disconnect it."""
+
+    name: str
+    connect: bool
+
+
+class StoreSessions(PeerRequest[None], name="pppoe_sessions", timeout_s=2.0):
+    """Give the passive gateway the sessions that it must terminate after a failover."""
+
+    sessions: _Sessions
+
+
+@dataclass(frozen=True)
+class SessionReport:
+    active: bool
+    sessions: _Sessions
+
+
+class GetSessions(PeerRequest[SessionReport], name="pppoe_report", timeout_s=2.0):
+    """Ask the other gateway for its sessions."""

@@ -1,0 +1,174 @@
+"""The agent's requests to the services worker, with the set-up and the report of each of its own participants.
+
+A set-up is read from ``{}`` while its participant has nothing to do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Generic, TypedDict, TypeVar
+
+from ..core.rpc.request import WorkerRequest
+from ..values import OMIT_DEFAULT
+from .api import (
+    AlarmJson,
+    CheckStatus,
+    ConntrackStatus,
+    GuestCheckStatus,
+    HookStatus,
+    PassiveInternetStatus,
+    ServiceStatus,
+)
+from .config import Argv, Check, GuestCheck, Hook, Service
+
+Report = TypeVar("Report")
+
+
+class WorkerSetup(TypedDict):
+    bound_s: float  #: after the agent has been silent for this long, active-only services are stopped
+    participants: dict[str, dict[str, object]]  #: the set-ups as JSON, by name
+
+
+class Configure(WorkerRequest[None], name="configure", timeout_s=10.0):
+    """Give each participant its set-up."""
+
+    setup: WorkerSetup
+
+
+class ProofJson(TypedDict):
+    """The fields of a :class:`.Proof`."""
+
+    key: str
+    subject: str
+    holds: bool
+    text: str
+    observed_at: float | None
+    max_age_s: float
+
+
+class ParticipantReport(TypedDict, total=False):
+    """What any participant may report. Proofs count on the passive gateway."""
+
+    alarms: list[AlarmJson]
+    proofs: list[ProofJson]
+
+
+class WorkerReport(TypedDict):
+    stage: str
+    ticked_at: float | None  #: the boot time of the last tick
+    participants: dict[str, ParticipantReport]
+
+
+class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=3.0):
+    """Return the stage and each participant's report."""
+
+
+class ParticipantKey(Generic[Report]):
+    """The name of a participant on the wire, with the type of its report."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def report_in(self, reports: Mapping[str, Any]) -> Report | None:
+        report: Report | None = reports.get(self.name)
+        return report
+
+
+# -- services, hooks and checks -------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class ServicesSetup:
+    """``owner`` is the state directory. It tells this gateway's processes from those of others on the machine."""
+
+    owner: str = ""
+    services: tuple[Service, ...] = ()
+
+
+class ServicesReport(ParticipantReport):
+    services: list[ServiceStatus]
+
+
+@dataclass(frozen=True)
+class HooksSetup:
+    owner: str = ""
+    hooks: tuple[Hook, ...] = ()
+    runner: Argv = ()
+
+
+class HooksReport(ParticipantReport):
+    ready: bool  #: the app is loaded, or not needed
+    hooks: list[HookStatus]
+
+
+@dataclass(frozen=True)
+class ChecksSetup:
+    owner: str = ""
+    checks: tuple[Check, ...] = ()
+    runner: Argv = ()
+
+
+class ChecksReport(ParticipantReport):
+    checks: list[CheckStatus]
+
+
+@dataclass(frozen=True)
+class GuestCheckTarget:
+    """A guest check, and where guests reach what it checks.
+
+    :param address: the shared address on the check's port; empty if the settings have none.
+    :param device: where the active gateway has that address.
+    :param fallback: the virtual IP beside a guest network. It counts until the servers are set up for that network.
+    """
+
+    check: GuestCheck
+    address: str
+    device: str
+    fallback: Annotated[str, OMIT_DEFAULT] = ""
+
+
+@dataclass(frozen=True)
+class GuestChecksSetup:
+    checks: tuple[GuestCheckTarget, ...] = ()
+
+
+class GuestChecksReport(ParticipantReport):
+    checks: list[GuestCheckStatus]
+
+
+# -- traffic --------------------------------------------------------------------------------------------------
+
+
+class LinkEnds(TypedDict):
+    """A link between the gateways: the local port and both addresses."""
+
+    port: str
+    own: str
+    peer: str
+
+
+class ConntrackSetup(TypedDict):
+    """:class:`.ConntrackConfig` has the meaning of each key."""
+
+    program: str
+    directory: str
+    links: list[LinkEnds]
+    lease_s: float
+    shared: list[str]
+
+
+class PassiveInternetSetup(TypedDict, total=False):
+    """With only ``marker``, leftover routes and rules are removed."""
+
+    marker: str
+    target: str
+    link: LinkEnds
+
+
+SERVICES = ParticipantKey[ServicesReport]("services")
+HOOKS = ParticipantKey[HooksReport]("hooks")
+CHECKS = ParticipantKey[ChecksReport]("checks")
+GUEST_CHECKS = ParticipantKey[GuestChecksReport]("guest_checks")
+CONNTRACK = ParticipantKey[ConntrackStatus]("conntrack")
+PASSIVE_INTERNET = ParticipantKey[PassiveInternetStatus]("passive_internet")
