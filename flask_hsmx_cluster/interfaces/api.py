@@ -2,9 +2,49 @@
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 from ..core.rpc.request import WebRequest
-from ..values import Json
+from ..values import named
 
 
-class GetInterfaces(WebRequest[Json], name="interfaces", rest="GET interfaces"):
+class InterfaceRow(TypedDict):
+    """The own addresses of this gateway and of the other one on a port. ``stated``: the settings have an entry."""
+
+    port: str
+    mine: tuple[str, ...]
+    other: tuple[str, ...]
+    apart: bool
+    stated: bool
+
+
+class AddressComparison(TypedDict):
+    """A gateway's addresses on a port, beside those in the settings. ``present`` is None if they are unknown."""
+
+    port: str
+    gateway: str
+    wanted: tuple[str, ...]
+    present: tuple[str, ...] | None
+    ok: bool
+    text: str
+
+
+class PeerError(TypedDict):
+    code: str
+    message: str
+    remedy: str
+
+
+@named("Interfaces")
+class InterfaceReport(TypedDict):
+    """``fetched`` holds the other gateway's addresses by port. ``unanswered`` says why they are unknown."""
+
+    interfaces: list[InterfaceRow]
+    read_back: list[AddressComparison]
+    fetched: dict[str, list[str]]
+    unmatched: list[str]
+    unanswered: PeerError | None
+
+
+class GetInterfaces(WebRequest[InterfaceReport], name="interfaces", rest="GET interfaces"):
     """Own addresses of both gateways."""

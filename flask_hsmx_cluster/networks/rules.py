@@ -13,7 +13,8 @@ from ipaddress import ip_interface
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.addressing import PORT_NAME, NetworkIndex, Port, address_fault, bad_address, own_addresses
-from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
+from ..settings.model import MAX_SIZE, Settings, to_dict
+from ..settings.model import router_of as router_of
 from ..values import Address, Interface
 from .config import (
     MAX_ADVERTISED,
@@ -24,7 +25,6 @@ from .config import (
     MAX_WORDS,
     Alias,
     Network,
-    Route,
 )
 
 #: Findings reported for each key.
@@ -307,19 +307,6 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
                 Sentence("Switch router advertisements off for some of them."),
                 f"{where}.advertise",
             )
-
-
-def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
-    """Return port and address of the shared network through which a route goes; None if there is none."""
-    shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
-    return next(
-        (
-            (entry.port, entry.address)
-            for entry in shared
-            if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
-        ),
-        None,
-    )
 
 
 def _check_routes(settings: Settings) -> Iterator[Finding]:

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address
 
+from ..core.settings import notify as config
+from ..core.settings.notify import KEY, Target
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.model import Settings
 from ..values import Json
-from . import config
-from .config import KEY, Target
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 #: An address between the angle brackets of a mail header. It has no character that could end the header.

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
+from ..core.settings.pppoe import KEY, LONGEST, MTU, Connection
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.addressing import PORT_NAME, Port
 from ..settings.model import Settings
-from .config import KEY, LONGEST, MTU, Connection
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 _LABELS = {

@@ -1,4 +1,4 @@
-"""Preflight checks, which run on both gateways before any change. docs/troubleshooting.md lists them.
+"""The preflight checks before a gateway creates or joins a cluster. docs/troubleshooting.md lists them.
 
 Pure functions evaluate the gathered :class:`Facts`. Each network probe (a virtual IP's owner, heartbeats in each
 direction, the web ports) has its own function. A gateway checks itself and its view of the peer.
@@ -13,148 +13,28 @@ import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, field
-from typing import Annotated, Any
 
-from ..agent.store.store import PeerInfo
 from ..errors import Finding, NetworkError
-from ..peer.http_client import PeerRoute, reachable
+from ..peer.http_client import PeerRoute
 from ..sentence import Sentence
 from ..settings import rules
 from ..settings.addressing import Port
 from ..settings.model import Settings
-from ..values import Json, PortNumber, Text, between, matches, max_length, read, write
+from ..settings.peer_ports import MAX_ADDRESSES as MAX_ADDRESSES
+from ..settings.peer_ports import MAX_PORTS as MAX_PORTS
+from ..settings.peer_ports import ports_from as ports_from
+from ..settings.preflight import CHECKS as CHECKS
+from ..settings.preflight import MIN_PROTOCOL as MIN_PROTOCOL
+from ..settings.preflight import Facts as Facts
+from ..settings.preflight import Report as Report
+from ..settings.preflight import check_http as check_http
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
-#: Oldest protocol that this version still understands.
-MIN_PROTOCOL = 1
 CLOCK_DIFFERENCE_S = 5.0
 MIN_DISK_FREE = 50 * 1024 * 1024
-#: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
-#: address with every shared one.
-MAX_PORTS = 2048
-MAX_ADDRESSES = 4096
-
 #: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
 ECHO_WINDOW_S = 0.6
 ECHO_INTERVAL_S = 0.05
-
-#: The label of each check in the report.
-CHECKS = {
-    "settings": Sentence("The settings are valid"),
-    "carrier": Sentence("Every interface in use has a carrier"),
-    "virtual_ip": Sentence("No other machine uses a virtual IP"),
-    "heartbeat_port": Sentence("The UDP port for heartbeats is free"),
-    "disk": Sentence("There is room in the state directory"),
-    "membership": Sentence("Neither gateway is in another cluster"),
-    "versions": Sentence("Both gateways use compatible protocols"),
-    "clock": Sentence("Both clocks agree"),
-    "image": Sentence("The gateways have different machine IDs and SSH host keys"),
-    "port_names": Sentence("Both gateways have the same interface names"),
-    "same_network": Sentence("Both gateways are on the virtual IP's network"),
-    "http": Sentence("Both web apps reach each other"),
-    "heartbeats": Sentence("Heartbeats pass in both directions"),
-    "firewall": Sentence("Only the other gateway can reach the cluster's TCP/UDP ports"),
-    "ports": Sentence("The cluster's TCP/UDP ports are open in both directions"),
-    "path_mtu": Sentence("Large packets pass between the gateways"),
-    "managers": Sentence("No other program configures the shared interfaces"),
-    "virtual_mac": Sentence("Firewall rules and services fit the virtual MAC address"),
-    "files": Sentence("Files can be copied from and to this gateway"),
-    "arbiter": Sentence("The arbiter answers this gateway"),
-    "database": Sentence("The databases can be replicated"),
-}
-
-
-@dataclass
-class Report:
-    """The checks that ran, and their findings."""
-
-    findings: list[Finding] = field(default_factory=list)
-    checked: dict[str, bool] = field(default_factory=dict)
-
-    def add(self, check: str, findings: Sequence[Finding]) -> None:
-        """Note the outcome of a check; a warning leaves it passed."""
-        self.findings.extend(findings)
-        self.checked[check] = self.checked.get(check, True) and not any(finding.blocking for finding in findings)
-
-    @property
-    def blocking(self) -> list[Finding]:
-        """The findings that forbid going on."""
-        return [finding for finding in self.findings if finding.blocking]
-
-    def as_dict(self) -> Json:
-        """Return the form of the verb ``preflight``."""
-        return {
-            "findings": [finding.as_dict() for finding in self.findings],
-            "checked": [{"key": key, "text": CHECKS[key], "ok": ok} for key, ok in self.checked.items()],
-        }
-
-
-@dataclass(frozen=True)
-class Facts:
-    """A gateway's report about itself during pairing.
-
-    :param wall_s: its wall clock, s since the epoch.
-    :param in_cluster: whether it belongs to a cluster of two already.
-    :param machine: digest of its machine id; empty if unknown.
-    :param host_key: digest of its SSH host key.
-    """
-
-    node_id: Annotated[str, matches("[0-9a-fA-F]{32}")]
-    name: Text
-    firmware: Text
-    version: Text
-    protocol: Annotated[int, between(0, 1000)]
-    protocol_least: Annotated[int, between(0, 1000)]
-    http_port: PortNumber
-    heartbeat_port: PortNumber
-    wall_s: float
-    in_cluster: bool
-    ports: Annotated[tuple[Port, ...], ports_from]
-    machine: Text = ""
-    host_key: Text = ""
-
-    def to_dict(self) -> Json:
-        return dict(write(self))
-
-    @classmethod
-    def from_dict(cls, data: Any) -> Facts:
-        return read(cls, data)
-
-
-@dataclass(frozen=True)
-class _PeerPort:
-    name: Text
-    mac: Text
-    carrier: Any = False
-    addresses: tuple[Text, ...] = ()
-    leased: tuple[Text, ...] = ()
-    kind: Text = ""
-    mtu: Annotated[int, between(0, 1 << 20)] = 0
-
-
-_PeerPorts = Annotated[list[_PeerPort], max_length(MAX_PORTS)]
-
-
-def ports_from(data: Any) -> tuple[Port, ...]:
-    """Return the network ports that the peer reported, with known keys only.
-
-    :raises ValueError: they are malformed.
-    """
-    ports = tuple(
-        {
-            **vars(port),
-            "mac": port.mac.lower(),
-            "carrier": port.carrier is True,
-            "addresses": list(port.addresses[:256]),
-            "leased": list(port.leased[:256]),
-        }
-        for port in read(_PeerPorts, data)
-    )
-    if sum(len(port["addresses"]) for port in ports) > MAX_ADDRESSES:
-        raise ValueError("too many addresses")
-    return ports
-
 
 # -- one gateway ----------------------------------------------------------------------------------------------
 
@@ -341,31 +221,6 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
                 ),
                 Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.", port=vip.port),
                 f"virtual_ips.{at}.port",
-            )
-
-
-def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
-    """Can the peer's web app be reached over each link?"""
-    for kind, route in routes.items():
-        if why := reachable(route, peer.http_port):
-            yield Finding(
-                "http_unreachable",
-                Sentence(
-                    "The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
-                    "over the %(kind)s link: %(why)s.",
-                    name=peer.name,
-                    remote=route.remote,
-                    http_port=peer.http_port,
-                    kind=kind,
-                    why=why,
-                ),
-                Sentence(
-                    "Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and check the cable.",
-                    local=route.local,
-                    http_port=peer.http_port,
-                    name=peer.name,
-                ),
-                f"links.{kind}.{peer.node_id}.address",
             )
 
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from collections.abc import Sequence
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.ports import PortJson
-from ..core.rpc.request import Arguments, ControlRequest
+from ..core.health.status import TrialRevision, UnconfirmedRevision
+from ..core.rpc.request import Arguments, ControlRequest, PeerRequest
 from ..core.rpc.schema import Description
-from ..core.settings.json_form import SettingsArgument
-from ..values import Json, between
+from ..core.settings.json_form import SettingsArgument, SettingsJson
+from ..errors import FindingJson
+from ..values import between, named
 from .model import CONFIRM_WITHIN_S
+from .peer_ports import ports_from
 
 RevisionNumber = Annotated[int, between(0, 2**53)]
 ConfirmTime = Annotated[
@@ -21,7 +25,33 @@ ConfirmTime = Annotated[
 SAVED = ("settings_saved", "revision")
 
 
-class GetSettings(ControlRequest[Json], name="settings", rest="GET settings"):
+class ConflictingRevision(TypedDict):
+    """``mine`` says whether it was entered on this gateway."""
+
+    revision: int
+    author: str
+    changed_at: str
+    settings: SettingsJson
+    mine: bool
+
+
+@named("HeldSettings")
+class CurrentSettings(TypedDict):
+    """The settings in force, without passwords. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
+
+    formed: bool
+    node_id: str
+    settings: SettingsJson | None
+    revision: int
+    author: str
+    changed_at: str
+    user: NotRequired[str]
+    unconfirmed: NotRequired[UnconfirmedRevision | None]
+    pending: bool
+    conflict: ConflictingRevision | None
+
+
+class GetSettings(ControlRequest[CurrentSettings], name="settings", rest="GET settings"):
     """The current settings."""
 
 
@@ -34,10 +64,58 @@ class ListPeerPorts(ControlRequest[PeerPortList], name="peer_ports", timeout_s=1
     """The other gateway's network interfaces."""
 
 
-class RunPreflight(ControlRequest[Json], name="preflight", timeout_s=30, rest="POST preflight", slow=True):
+class CheckResult(TypedDict):
+    key: str
+    text: str
+    ok: bool
+
+
+@named("Checks")
+class PreflightReport(TypedDict):
+    """``ignored_keys`` are a program's own keys in the settings of a REST request."""
+
+    findings: list[FindingJson]
+    checked: list[CheckResult]
+    ignored_keys: NotRequired[list[str]]
+
+
+class RunPreflight(ControlRequest[PreflightReport], name="preflight", timeout_s=30, rest="POST preflight", slow=True):
     """Check settings."""
 
     settings: SettingsArgument | None = None
+
+
+class Difference(TypedDict):
+    label: str
+    before: str
+    after: str
+
+
+class DifferenceList(TypedDict):
+    """``more_differences`` counts those that are not listed."""
+
+    differences: list[Difference]
+    more_differences: int
+
+
+class SaveDetails(TypedDict, total=False):
+    """``unprobed`` counts the new addresses that were not checked for conflicts. A dry run adds the later keys."""
+
+    unprobed: int
+    unconfirmed: UnconfirmedRevision | None
+    ignored_keys: list[str]
+    dry_run: bool
+    differences: list[Difference]
+    more_differences: int
+    moves: dict[str, str]
+    can_lock_out: bool
+
+
+class SaveResult(SaveDetails):
+    """``delivered`` says whether the other gateway has the revision, too."""
+
+    revision: int
+    delivered: bool
 
 
 class SaveOptions(Arguments):
@@ -46,7 +124,13 @@ class SaveOptions(Arguments):
 
 
 class SaveSettings(
-    SaveOptions, ControlRequest[Json], name="propose", changes=True, timeout_s=45, rest="POST settings", signal=SAVED
+    SaveOptions,
+    ControlRequest[SaveResult],
+    name="propose",
+    changes=True,
+    timeout_s=45,
+    rest="POST settings",
+    signal=SAVED,
 ):
     """Change the settings."""
 
@@ -54,12 +138,17 @@ class SaveSettings(
     base_revision: RevisionNumber
 
 
-class GetTrial(ControlRequest[Json], name="trial"):
+class TrialStatus(TypedDict):
+    unconfirmed: UnconfirmedRevision | None
+    reverted: TrialRevision | None
+
+
+class GetTrial(ControlRequest[TrialStatus], name="trial"):
     """The revision that waits for its confirmation, and the one that has just been reverted."""
 
 
 class ConfirmSettings(
-    ControlRequest[Json], name="confirm_settings", changes=True, timeout_s=10, rest="POST settings/confirm"
+    ControlRequest[SaveResult], name="confirm_settings", changes=True, timeout_s=10, rest="POST settings/confirm"
 ):
     """Keep the unconfirmed settings."""
 
@@ -67,14 +156,38 @@ class ConfirmSettings(
 
 
 class RevertSettings(
-    ControlRequest[Json], name="revert_settings", changes=True, timeout_s=45, rest="POST settings/revert", signal=SAVED
+    ControlRequest[SaveResult],
+    name="revert_settings",
+    changes=True,
+    timeout_s=45,
+    rest="POST settings/revert",
+    signal=SAVED,
 ):
     """Undo the unconfirmed settings now."""
 
     revision: RevisionNumber | None = None
 
 
-class ListRevisions(ControlRequest[Json], name="revisions", timeout_s=20, rest="GET revisions", slow=True):
+class RevisionSummary(DifferenceList):
+    """A revision, compared with the one before it. ``obstacle`` says why it cannot be restored."""
+
+    revision: int
+    author: str
+    changed_at: str
+    user: str
+    automatic: bool
+    in_force: bool
+    same_as_in_force: bool
+    obstacle: str
+    compared_with: int | None
+
+
+class RevisionList(TypedDict):
+    revisions: list[RevisionSummary]
+    more: bool
+
+
+class ListRevisions(ControlRequest[RevisionList], name="revisions", timeout_s=20, rest="GET revisions", slow=True):
     """List the revisions of the settings, newest first."""
 
     limit: Annotated[int, between(1, 10)] = 10
@@ -83,7 +196,7 @@ class ListRevisions(ControlRequest[Json], name="revisions", timeout_s=20, rest="
 
 class RestoreRevision(
     SaveOptions,
-    ControlRequest[Json],
+    ControlRequest[SaveResult],
     name="restore_revision",
     changes=True,
     timeout_s=45,
@@ -111,3 +224,13 @@ class ResolveConflict(
     """Choose one of two revisions."""
 
     keep: Literal["mine", "theirs"]
+
+
+class PortReport(TypedDict):
+    ports: Annotated[Sequence[PortJson], ports_from]
+
+
+class ReportPorts(PeerRequest[PortReport], name="ports"):
+    """Ask for the other gateway's network interfaces. Its packet filter then admits probes from ``expect``."""
+
+    expect: Sequence[str] = ()

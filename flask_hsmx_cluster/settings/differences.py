@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from typing import NamedTuple
 
+from ..core.settings.notify import shown_address
 from ..interfaces.config import MAX_ADDRESSES
-from ..notify.config import shown_address
 from ..sentence import Sentence, joined
 from ..values import Json
 from .addressing import Port, address_fault, own_addresses

@@ -20,9 +20,9 @@ from ..readiness import Proof
 from ..sentence import Sentence, joined
 from ..values import Json
 from . import api, differences
+from .credentials import without_passwords
 from .model import Settings, can_lock_out, from_dict, to_dict
 from .revisions import Revision, conflict_is_mine
-from .rules import masked
 from .sync import SettingsSync, filled
 from .trial import Trials
 
@@ -103,7 +103,7 @@ class SettingsManager(Manager):
         return {
             "formed": revision_state is not None,
             "node_id": self._cluster.node_id,
-            "settings": masked(to_dict(applied.settings)) if applied else None,
+            "settings": without_passwords(to_dict(applied.settings)) if applied else None,
             "revision": applied.number if applied else 0,
             "author": applied.author_name if applied else "",
             "changed_at": applied.changed_at if applied else "",
@@ -116,7 +116,7 @@ class SettingsManager(Manager):
                 "revision": revision_state.conflict.number,
                 "author": revision_state.conflict.author_name,
                 "changed_at": revision_state.conflict.changed_at,
-                "settings": masked(to_dict(revision_state.conflict.settings)),
+                "settings": without_passwords(to_dict(revision_state.conflict.settings)),
                 "mine": conflict_is_mine(revision_state, self._cluster.node_id),
             },
         }

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
+from ..core.settings.json_form import SettingsJson
+from ..core.settings.notify import MAX_TARGETS, URL_PROTOCOL, Target
+from ..core.settings.pppoe import MAX_CONNECTIONS, Connection
 from ..decision.model import NEVER, Timing
 from ..errors import ChecksFailed, Finding, cause_of
 from ..interfaces.config import MAX_INTERFACES, NetworkInterface, read_interfaces
 from ..networks.config import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
-from ..notify.config import MAX_TARGETS, URL_PROTOCOL, Target
-from ..pppoe.config import MAX_CONNECTIONS, Connection
 from ..sentence import Sentence
 from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 
@@ -159,15 +160,15 @@ class Settings:
         return next((node for node in self.nodes if node.node_id != node_id), None)
 
 
-def to_dict(settings: Settings) -> Json:
+def to_dict(settings: Settings) -> SettingsJson:
     """Return settings in the form used on the control socket, in peer messages, and by the CLI's ``--json``."""
-    data: Json = write(settings)
+    data: SettingsJson = write(settings)
     if not settings.advanced.preferred:
         del data["advanced"]["preferred"], data["advanced"]["preferred_delay_min"]
     return data
 
 
-def from_dict(data: Mapping[str, Any]) -> Settings:
+def from_dict(data: object) -> Settings:
     """Return settings from their dict form; anything malformed raises :class:`ChecksFailed`.
 
     This checks types and sizes only. :func:`.rules.check` validates the content.
@@ -213,4 +214,17 @@ def timing_of(advanced: Advanced) -> Timing:
         boot_hold_s=float(advanced.boot_hold_s),
         stale_wait_s=NEVER if advanced.stale_wait_s is None else float(advanced.stale_wait_s),
         refresh_s=float(advanced.announce_refresh_s),
+    )
+
+
+def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
+    """Return port and address of the shared network through which a route goes; None if there is none."""
+    shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
+    return next(
+        (
+            (entry.port, entry.address)
+            for entry in shared
+            if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
+        ),
+        None,
     )

@@ -18,15 +18,16 @@ import hashlib
 import hmac
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
-from typing import Annotated, Any
+from typing import Annotated
 
+from ..core.settings.json_form import OfferJson, RevisionJson
 from ..core.settings.keys import Key
 from ..errors import ClusterError
 from ..sentence import Sentence
-from ..values import REQUIRED, Constraint, Json, Text, between, read
+from ..values import REQUIRED, Constraint, Text, between, read
 from .model import Settings
 from .model import from_dict as settings_from_dict
 from .model import to_dict as settings_to_dict
@@ -94,13 +95,22 @@ class Revision:
                 return
         raise RevisionRefused("signature", Sentence("The settings are not signed with this cluster's key."))
 
-    def to_dict(self) -> Json:
+    def to_dict(self) -> RevisionJson:
         """Return the form that travels in sealed messages."""
-        data = {field.name: getattr(self, field.name) for field in fields(self)}
-        return {**data, "settings": settings_to_dict(self.settings), "signature": self.signature.hex()}
+        return {
+            "number": self.number,
+            "parent": self.parent,
+            "merged": self.merged,
+            "author": self.author,
+            "author_name": self.author_name,
+            "changed_at": self.changed_at,
+            "settings": settings_to_dict(self.settings),
+            "key_id": self.key_id,
+            "signature": self.signature.hex(),
+        }
 
     @classmethod
-    def from_dict(cls, data: Any) -> Revision:
+    def from_dict(cls, data: object) -> Revision:
         """Return a revision from its dict form; anything malformed raises a typed error."""
         try:
             return read(cls, data)
@@ -145,7 +155,7 @@ class Offer:
     lineage: tuple[str, ...]
     conflict: Revision | None
 
-    def to_dict(self) -> Json:
+    def to_dict(self) -> OfferJson:
         return {
             "applied": self.applied.to_dict(),
             "lineage": list(self.lineage),
@@ -153,7 +163,7 @@ class Offer:
         }
 
     @classmethod
-    def from_dict(cls, data: Any, keys: Sequence[Key], known: Revision | None = None) -> Offer:
+    def from_dict(cls, data: OfferJson, keys: Sequence[Key], known: Revision | None = None) -> Offer:
         """Return an offer from its dict form with its signatures verified; else raise :class:`RevisionRefused`.
 
         :param known: a revision that need not be parsed again. Most offers contain it, and parsing a thousand aliases

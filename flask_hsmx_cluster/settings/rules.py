@@ -1,4 +1,4 @@
-"""Validates the settings as a whole, and hides their passwords."""
+"""Validates the settings as a whole."""
 
 from __future__ import annotations
 
@@ -6,18 +6,16 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from itertools import combinations
-from typing import Any
 
 from ..errors import Finding
 from ..interfaces import rules as interfaces_rules
 from ..networks import rules as networks_rules
-from ..notify import config as notify_config
 from ..notify import rules as notify_rules
-from ..pppoe import config as pppoe_config
 from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
 from ..values import Address
 from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, Port, address_fault, bad_address, overlap, own_addresses
+from .credentials import without_passwords as masked  # noqa: F401
 from .model import (
     ANNOUNCE_REFRESH_S,
     BOOT_HOLD_S,
@@ -480,18 +478,6 @@ def _check_on_link(
                 Sentence("Enter the address of a machine that both gateways reach without a router."),
                 where,
             )
-
-
-def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return settings in dict form as they may be shown: without passwords."""
-    keys = (key for key in (pppoe_config.KEY, notify_config.KEY) if key in settings)
-    return {**settings, **{key: [{**row, "password": ""} for row in settings[key]] for key in keys}}
-
-
-def filled(settings: Mapping[str, Any], present: Settings | None) -> dict[str, Any]:
-    """Return settings in dict form where passwords that are left empty are the stored ones."""
-    found = pppoe_config.filled(settings, present.pppoe if present else ())
-    return notify_config.filled(found, present.notify if present else ())
 
 
 def missing(settings: Settings) -> list[Finding]:

@@ -27,6 +27,7 @@ from ..preflight import address_conflicts, checks
 from ..sentence import Sentence
 from . import revisions, rules
 from .addressing import own_addresses
+from .credentials import with_stored_credentials
 from .differences import as_they_are
 from .model import Settings, from_dict, to_dict
 from .revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
@@ -572,7 +573,7 @@ def filled(
     :raises ChecksFailed: they are malformed.
     """
     own = {"": node_id, "self": node_id, former_id: node_id}
-    found = rules.filled(copy.deepcopy(data), present)
+    found = with_stored_credentials(copy.deepcopy(data), present)
     try:
         found["cluster_id"] = found.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
         for node in found["nodes"]:

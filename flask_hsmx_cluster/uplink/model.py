@@ -7,8 +7,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from ..heartbeat.topology import ports_of, shared_of
-from ..networks.rules import router_of
-from ..settings.model import Settings
+from ..settings.model import Settings, router_of
 from ..values import Interface
 
 #: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.

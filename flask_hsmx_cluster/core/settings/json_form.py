@@ -111,6 +111,28 @@ class SettingsJson(TypedDict):
     notify: NotRequired[list[TargetJson]]
 
 
+class RevisionJson(TypedDict):
+    """A signed revision of the settings; see :class:`.revisions.Revision`."""
+
+    number: int
+    parent: str
+    merged: str
+    author: str
+    author_name: str
+    changed_at: str
+    settings: SettingsJson
+    key_id: int
+    signature: str
+
+
+class OfferJson(TypedDict):
+    """The revisions that a gateway sends to its peer; see :class:`.revisions.Offer`."""
+
+    applied: RevisionJson
+    lineage: list[str]
+    conflict: RevisionJson | None
+
+
 def read_object(data: object) -> Json:
     """Check only that an argument is an object. Its handler reads the content, and names the field that is wrong."""
     return read(Json, data)

@@ -1,0 +1,144 @@
+"""Notification targets: where alarms and important events are sent. A part of the settings, like PPPoE connections.
+
+Both gateways store passwords and signing keys in the settings. Replies never contain them. In a request, an empty
+password means the stored one. A webhook's URL may hold a token: only administrators see its path and query.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Annotated, Final
+from urllib.parse import SplitResult, urlsplit
+
+from ...values import Count, max_length, printable, read, write
+from .json_form import TargetJson
+
+KEY: Final = "notify"
+KINDS = ("mail", "webhook", "syslog")
+#: Transport security of SMTP, with its default port.
+SECURITY = {"starttls": 587, "tls": 465, "none": 25}
+#: From the least to the most severe.
+SEVERITIES = ("info", "warning", "critical")
+MAX_TARGETS = 8
+MAX_RECIPIENTS = 8
+#: Longest password and other text, characters.
+LONGEST = 200
+#: Longest address, characters.
+MAX_URL_LENGTH = 2000
+#: From this protocol on, a URL may name its format, and may be longer than :data:`LONGEST`.
+URL_PROTOCOL = 6
+_Text = Annotated[str, printable(LONGEST)]
+#: Minimum interval between notifications of one alarm: lowest, default and highest, minutes.
+REPEAT_MIN = (1, 30, 1440)
+#: Interval of reminders: lowest (0: never), default and highest, hours.
+REMIND_H = (0, 24, 720)
+#: In place of the path and query of a URL. It is not ASCII, so such a URL can never be saved as it is.
+HIDDEN_PATH = "/…"
+#: Usual ports of syslog by transport.
+_SYSLOG_PORTS = {"udp": 514, "tcp": 601}
+#: A URL may name its format as its fragment, which is never sent. That needs no new column in the node store.
+FORMATS = ("json", "slack", "teams", "discord", "google-chat", "ntfy")
+
+
+@dataclass(frozen=True)
+class Target:
+    """A destination of notifications.
+
+    :param name: the display name.
+    :param kind: ``mail``, ``webhook`` or ``syslog``.
+    :param address: ``HOST`` or ``HOST:PORT`` of a mail server; a webhook's URL; ``udp://HOST:PORT``, ``tcp://HOST:PORT``
+        or ``unix:/PATH`` of a syslog server.
+    :param password: of the mail server's user, or the key that signs what a webhook gets.
+    :param security: of mail: ``starttls``, ``tls`` or ``none``.
+    :param fingerprint: SHA-256 of the pinned certificate, 64 hex digits; empty: trust the system's CAs.
+    :param least: the lowest severity that is sent.
+    :param repeat_min: minimum interval between notifications of one alarm, minutes.
+    :param remind_h: a reminder while an alarm lasts, hours; 0: none.
+    """
+
+    refuses_unknown_keys = True
+
+    name: _Text = ""
+    kind: _Text = ""
+    address: Annotated[str, printable(MAX_URL_LENGTH)] = ""
+    user: _Text = ""
+    password: _Text = field(default="", repr=False)
+    security: _Text = "starttls"
+    sender: _Text = ""
+    recipients: Annotated[tuple[_Text, ...], max_length(MAX_RECIPIENTS)] = ()
+    fingerprint: _Text = ""
+    least: _Text = "warning"
+    repeat_min: Count = REPEAT_MIN[1]
+    remind_h: Count = REMIND_H[1]
+    enabled: bool = True
+
+    @property
+    def protocol(self) -> int:
+        """The oldest protocol whose gateways accept this target."""
+        return URL_PROTOCOL if len(self.address) > LONGEST or self.address.partition("#")[2] in FORMATS else 4
+
+    def as_dict(self) -> TargetJson:
+        """Return the dict form, with the password."""
+        row: TargetJson = write(self)
+        return row
+
+    @classmethod
+    def from_dict(cls, row: object) -> Target:
+        return read(cls, row)
+
+
+def shown_address(row: TargetJson) -> str:
+    """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
+    address = row["address"]
+    with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None
+    return with_path[1] + HIDDEN_PATH if with_path else address
+
+
+def mail_server(target: Target) -> tuple[str, int]:
+    """Return host and port of a mail server.
+
+    :raises ValueError: the address is invalid.
+    """
+    return _host_and_port(urlsplit(f"//{target.address}"), SECURITY[target.security])
+
+
+def webhook(target: Target) -> SplitResult:
+    """Return a webhook's URL, taken apart.
+
+    :raises ValueError: the URL is invalid or not allowed.
+    """
+    url = urlsplit(target.address)
+    if url.scheme not in ("http", "https") or url.fragment not in ("", *FORMATS) or not target.address.isascii():
+        raise ValueError("not an http or https URL")
+    if " " in target.address or not url.hostname or "@" in url.netloc:
+        raise ValueError("no host, or a user name in the URL")
+    _host_and_port(url._replace(path="", query="", fragment=""), 443)
+    return url
+
+
+def syslog_server(target: Target) -> tuple[str, str, int]:
+    """Return transport (``udp``, ``tcp``, ``unix``), host or path, and port of a syslog server.
+
+    :raises ValueError: the address is invalid.
+    """
+    url = urlsplit(target.address)
+    if url.scheme == "unix":
+        if url.netloc or url.query or url.fragment or not url.path.startswith("/") or len(url.path.encode()) > 107:
+            raise ValueError("no path of a socket")
+        return "unix", url.path, 0
+    if url.scheme not in _SYSLOG_PORTS:
+        raise ValueError("neither udp, tcp nor unix")
+    return (url.scheme, *_host_and_port(url, _SYSLOG_PORTS[url.scheme]))
+
+
+def _host_and_port(url: SplitResult, usual: int) -> tuple[str, int]:
+    """Return host and port of a URL that has nothing else."""
+    host = url.hostname or ""
+    known = host and host.isascii() and all(sign.isalnum() or sign in ".:-_%" for sign in host)
+    if not known or host.startswith("-") or url.path or url.query or url.fragment or "@" in url.netloc:
+        raise ValueError("no host, or more than a host and a port")
+    port = usual if url.port is None else url.port
+    if not 0 < port < 65536:
+        raise ValueError("no port")
+    return host, port

@@ -1,0 +1,69 @@
+"""PPPoE connections: they are dialled on the active gateway only. A part of the settings, like shared networks.
+
+Both gateways store the passwords in the settings. Replies never contain them. In a request, an empty password means the
+stored one.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Annotated, Final
+
+from ...errors import ConfigError
+from ...values import printable, read
+
+KEY: Final = "pppoe"
+MAX_CONNECTIONS = 16
+#: Lowest, usual and highest MTU, bytes.
+MTU = (576, 1492, 1500)
+#: Longest user name, password and other text, bytes: what pppd takes.
+LONGEST = 200
+_Text = Annotated[str, printable(LONGEST)]
+
+
+@dataclass(frozen=True)
+class Connection:
+    """A PPPoE connection.
+
+    :param name: display name; also passed to pppd's scripts.
+    :param port: name of the network port on both gateways.
+    :param service: name of the service that the provider wants to be asked for; empty: any.
+    :param concentrator: name of the access concentrator that may answer; empty: any.
+    :param mtu: bytes.
+    :param default_route: whether the internet is reached through it.
+    :param enabled: False: it is not dialled.
+    """
+
+    refuses_unknown_keys = True
+
+    name: _Text = ""
+    port: _Text = ""
+    user: _Text = ""
+    password: _Text = field(default="", repr=False)
+    service: _Text = ""
+    concentrator: _Text = ""
+    mtu: int = MTU[1]
+    default_route: bool = True
+    enabled: bool = True
+
+    @classmethod
+    def read(cls, row: object) -> Connection:
+        """Return a connection that is safe to write into pppd's options file.
+
+        :raises ConfigError: it is not. The message names the field, never its value.
+        """
+        try:
+            found = read(cls, row)
+        except ValueError as error:
+            raise ConfigError(f"A PPPoE connection is malformed: {error}.") from None
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", found.name):
+            raise ConfigError("A PPPoE connection has an invalid name.")
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", found.port):
+            raise ConfigError(f"{found.name}: the interface name is invalid.")
+        for key in ("user", "password", "service", "concentrator"):
+            if len(getattr(found, key).encode()) > LONGEST:
+                raise ConfigError(f"{found.name}: the {key} is too long or contains unprintable characters.")
+        if not MTU[0] <= found.mtu <= MTU[2]:
+            raise ConfigError(f"{found.name}: the MTU must be from 576 to 1500.")
+        return found

@@ -1,0 +1,86 @@
+"""Hides the passwords and tokens in settings that are shown, and restores them in settings that come back.
+
+A password must be entered again if its account or server changes, so that it is not sent elsewhere by accident.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from ..core.settings.json_form import ConnectionJson, SettingsJson, TargetJson
+from ..core.settings.notify import Target, shown_address
+from .api import CurrentSettings
+from .model import Settings
+
+#: The keys that identify the account of a password.
+_CONNECTION_ACCOUNT = ("name", "port", "user")
+_TARGET_ACCOUNT = ("name", "kind", "address", "user", "security", "fingerprint")
+
+
+def without_passwords(settings: SettingsJson) -> SettingsJson:
+    """Return settings with empty passwords."""
+    masked = settings.copy()
+    if "pppoe" in settings:
+        masked["pppoe"] = [{**row, "password": ""} for row in settings["pppoe"]]
+    if "notify" in settings:
+        masked["notify"] = [{**row, "password": ""} for row in settings["notify"]]
+    return masked
+
+
+def without_tokens(current: CurrentSettings) -> CurrentSettings:
+    """Return the current settings, and those of a conflict, without the paths and queries of webhooks."""
+    masked = current.copy()
+    if settings := current["settings"]:
+        masked["settings"] = _without_url_paths(settings)
+    if conflict := current.get("conflict"):
+        masked["conflict"] = {**conflict, "settings": _without_url_paths(conflict["settings"])}
+    return masked
+
+
+def _without_url_paths(settings: SettingsJson) -> SettingsJson:
+    if "notify" not in settings:
+        return settings
+    return {**settings, "notify": [{**row, "address": shown_address(row)} for row in settings["notify"]]}
+
+
+def with_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
+    """Return settings in which empty passwords and hidden URL paths are the stored ones.
+
+    The settings have not been checked yet. Malformed parts stay as they are, so that the reader can name them.
+    """
+    restored = settings.copy()
+    if isinstance(settings.get("pppoe"), list):
+        restored["pppoe"] = list(_restore_connections(settings["pppoe"], stored))
+    if isinstance(settings.get("notify"), list):
+        restored["notify"] = list(_restore_targets(settings["notify"], stored.notify if stored else ()))
+    return restored
+
+
+def _restore_connections(rows: list[ConnectionJson], stored: Settings | None) -> Iterator[ConnectionJson]:
+    connections = stored.pppoe if stored else ()
+    passwords = {_account(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections}
+    for row in rows:
+        if isinstance(row, dict) and not row.get("password"):
+            row = {**row, "password": passwords.get(_account(row, _CONNECTION_ACCOUNT), "")}
+        yield row
+
+
+def _restore_targets(rows: list[TargetJson], targets: Sequence[Target]) -> Iterator[TargetJson]:
+    passwords = {_account(vars(target), _TARGET_ACCOUNT): target.password for target in targets}
+    for row in rows:
+        if isinstance(row, dict):
+            row = _with_url_path(row, targets)
+            row = {**row, "password": row.get("password") or passwords.get(_account(row, _TARGET_ACCOUNT), "")}
+        yield row
+
+
+def _with_url_path(row: TargetJson, targets: Sequence[Target]) -> TargetJson:
+    for target in targets:
+        displayed = (target.name, target.kind, shown_address(target.as_dict()))
+        if (row.get("name"), row.get("kind"), row.get("address")) == displayed:
+            return {**row, "address": target.address}
+    return row
+
+
+def _account(row: Mapping[str, object], keys: Sequence[str]) -> tuple[str, ...]:
+    return tuple(str(row.get(key) or "") for key in keys)

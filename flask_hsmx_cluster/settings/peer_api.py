@@ -1,0 +1,87 @@
+"""The requests with which the two agents agree on their settings. Their handlers read and verify the revisions."""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, TypedDict
+
+from .. import user
+from ..core.rpc.request import PeerRequest
+from ..core.settings.json_form import OfferJson, RevisionJson, read_object
+
+#: A change waits for the peer at most this long, s; building frames there takes most of it.
+CHANGE_TIMEOUT_S = 12.0
+
+UserName = Annotated[str, user.cleaned]
+
+
+class Acknowledgement(TypedDict, total=False):
+    prepared: bool
+    applied: bool
+    aborted: bool
+
+
+class PrepareRevision(PeerRequest[Acknowledgement], name="prepare", timeout_s=CHANGE_TIMEOUT_S):
+    """The first phase of a change: check a revision, and store it."""
+
+    revision: Annotated[RevisionJson, read_object]
+
+
+class ApplyRevision(PeerRequest[Acknowledgement], name="apply", timeout_s=CHANGE_TIMEOUT_S):
+    """The second phase of a change: apply the prepared revision."""
+
+    digest: str
+
+
+class AbortRevision(PeerRequest[Acknowledgement], name="abort", timeout_s=2.0):
+    """Drop the prepared revision."""
+
+    digest: str
+
+
+class OriginJson(TypedDict, total=False):
+    """Who made a revision."""
+
+    user: UserName
+    automatic: bool
+
+
+class SyncState(TypedDict):
+    """A gateway's revisions and role. Version 0.1.0 sends no ``origin``."""
+
+    offer: Annotated[OfferJson, read_object]
+    role: str
+    origin: NotRequired[OriginJson | None]
+
+
+class SyncRevisions(PeerRequest[SyncState], name="sync", timeout_s=CHANGE_TIMEOUT_S):
+    """Exchange the revisions in force, so that both gateways arrive at the same one."""
+
+    offer: Annotated[OfferJson, read_object]
+    role: str = ""
+    origin: OriginJson | None = None
+
+
+class TrialJson(TypedDict):
+    """``way_back`` is the revision that rolls the trial back."""
+
+    way_back: RevisionJson
+    within_s: int
+    user: str
+    confirmed: bool
+    confirmed_by: str
+
+
+class TrialOutcome(TypedDict, total=False):
+    """``ended`` and ``reverted`` if a later revision is in force; otherwise the other two."""
+
+    ended: bool
+    reverted: bool
+    confirmed: bool
+    confirmed_by: UserName
+
+
+class SyncTrial(PeerRequest[TrialOutcome], name="trial", timeout_s=2.0):
+    """Exchange the state of a revision that is on trial."""
+
+    trial: Annotated[TrialJson, read_object]
+    left_s: float

@@ -1,0 +1,52 @@
+"""Reads the network interfaces that the other gateway reports."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..core.health.ports import PortJson
+from ..values import Text, between, max_length, read
+
+#: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
+#: address with every shared one.
+MAX_PORTS = 2048
+MAX_ADDRESSES = 4096
+#: Further addresses of one port are dropped.
+_MAX_PORT_ADDRESSES = 256
+
+
+@dataclass(frozen=True)
+class _PeerPort:
+    name: Text
+    mac: Text
+    carrier: object = False
+    addresses: tuple[Text, ...] = ()
+    leased: tuple[Text, ...] = ()
+    kind: Text = ""
+    mtu: Annotated[int, between(0, 1 << 20)] = 0
+
+
+_PeerPorts = Annotated[list[_PeerPort], max_length(MAX_PORTS)]
+
+
+def ports_from(data: object) -> tuple[PortJson, ...]:
+    """Return the network ports that the peer reported, with known keys only.
+
+    :raises ValueError: they are malformed.
+    """
+    ports = tuple(
+        PortJson(
+            name=port.name,
+            mac=port.mac.lower(),
+            carrier=port.carrier is True,
+            addresses=list(port.addresses[:_MAX_PORT_ADDRESSES]),
+            leased=list(port.leased[:_MAX_PORT_ADDRESSES]),
+            kind=port.kind,
+            mtu=port.mtu,
+        )
+        for port in read(_PeerPorts, data)
+    )
+    if sum(len(port["addresses"]) for port in ports) > MAX_ADDRESSES:
+        raise ValueError("too many addresses")
+    return ports

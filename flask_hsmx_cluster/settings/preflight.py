@@ -1,0 +1,126 @@
+"""The report of the preflight checks, which run before any change. docs/troubleshooting.md lists them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Annotated
+
+from ..agent.store.store import PeerInfo
+from ..core.health.ports import PortJson
+from ..errors import Finding
+from ..peer.http_client import PeerRoute, reachable
+from ..sentence import Sentence
+from ..values import Json, PortNumber, Text, between, matches, read, write
+from .api import PreflightReport
+from .peer_ports import ports_from
+
+#: Oldest protocol that this version still understands.
+MIN_PROTOCOL = 1
+
+#: The label of each check in the report.
+CHECKS = {
+    "settings": Sentence("The settings are valid"),
+    "carrier": Sentence("Every interface in use has a carrier"),
+    "virtual_ip": Sentence("No other machine uses a virtual IP"),
+    "heartbeat_port": Sentence("The UDP port for heartbeats is free"),
+    "disk": Sentence("There is room in the state directory"),
+    "membership": Sentence("Neither gateway is in another cluster"),
+    "versions": Sentence("Both gateways use compatible protocols"),
+    "clock": Sentence("Both clocks agree"),
+    "image": Sentence("The gateways have different machine IDs and SSH host keys"),
+    "port_names": Sentence("Both gateways have the same interface names"),
+    "same_network": Sentence("Both gateways are on the virtual IP's network"),
+    "http": Sentence("Both web apps reach each other"),
+    "heartbeats": Sentence("Heartbeats pass in both directions"),
+    "firewall": Sentence("Only the other gateway can reach the cluster's TCP/UDP ports"),
+    "ports": Sentence("The cluster's TCP/UDP ports are open in both directions"),
+    "path_mtu": Sentence("Large packets pass between the gateways"),
+    "managers": Sentence("No other program configures the shared interfaces"),
+    "virtual_mac": Sentence("Firewall rules and services fit the virtual MAC address"),
+    "files": Sentence("Files can be copied from and to this gateway"),
+    "arbiter": Sentence("The arbiter answers this gateway"),
+    "database": Sentence("The databases can be replicated"),
+}
+
+
+@dataclass
+class Report:
+    """The checks that ran, and their findings."""
+
+    findings: list[Finding] = field(default_factory=list)
+    checked: dict[str, bool] = field(default_factory=dict)
+
+    def add(self, check: str, findings: Sequence[Finding]) -> None:
+        """Note the outcome of a check; a warning leaves it passed."""
+        self.findings.extend(findings)
+        self.checked[check] = self.checked.get(check, True) and not any(finding.blocking for finding in findings)
+
+    @property
+    def blocking(self) -> list[Finding]:
+        """The findings that forbid going on."""
+        return [finding for finding in self.findings if finding.blocking]
+
+    def as_dict(self) -> PreflightReport:
+        """Return the form of the verb ``preflight``."""
+        return {
+            "findings": [finding.as_dict() for finding in self.findings],
+            "checked": [{"key": key, "text": CHECKS[key], "ok": ok} for key, ok in self.checked.items()],
+        }
+
+
+@dataclass(frozen=True)
+class Facts:
+    """A gateway's report about itself during pairing.
+
+    :param wall_s: its wall clock, s since the epoch.
+    :param in_cluster: whether it belongs to a cluster of two already.
+    :param machine: digest of its machine id; empty if unknown.
+    :param host_key: digest of its SSH host key.
+    """
+
+    node_id: Annotated[str, matches("[0-9a-fA-F]{32}")]
+    name: Text
+    firmware: Text
+    version: Text
+    protocol: Annotated[int, between(0, 1000)]
+    protocol_least: Annotated[int, between(0, 1000)]
+    http_port: PortNumber
+    heartbeat_port: PortNumber
+    wall_s: float
+    in_cluster: bool
+    ports: Annotated[tuple[PortJson, ...], ports_from]
+    machine: Text = ""
+    host_key: Text = ""
+
+    def to_dict(self) -> Json:
+        return dict(write(self))
+
+    @classmethod
+    def from_dict(cls, data: object) -> Facts:
+        return read(cls, data)
+
+
+def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
+    """Can the peer's web app be reached over each link?"""
+    for kind, route in routes.items():
+        if why := reachable(route, peer.http_port):
+            yield Finding(
+                "http_unreachable",
+                Sentence(
+                    "The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
+                    "over the %(kind)s link: %(why)s.",
+                    name=peer.name,
+                    remote=route.remote,
+                    http_port=peer.http_port,
+                    kind=kind,
+                    why=why,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and check the cable.",
+                    local=route.local,
+                    http_port=peer.http_port,
+                    name=peer.name,
+                ),
+                f"links.{kind}.{peer.node_id}.address",
+            )
