@@ -2,21 +2,277 @@
 
 from __future__ import annotations
 
+from typing import Literal, NotRequired, TypedDict
+
+from ..core.health.snapshot import CommitStatus
 from ..core.health.status import Section
 from ..core.rpc.request import ControlRequest, WebRequest
-from ..values import Json
+from ..errors import FindingJson
+from ..values import keeps_unknown_keys, named
+
+# -- the comparison of both databases -------------------------------------------------------------------------
+# The other gateway may have compared, so these types are checked, and accept what earlier versions report.
+
+#: Who waits for a comparison, by rank. Nobody waits for a scheduled one.
+ComparisonMode = Literal["scheduled", "requested", "repair"]
+
+
+@keeps_unknown_keys
+class ComparisonProgress(TypedDict):
+    """See :class:`.VerifyProgress`."""
+
+    table: str
+    tables_done: int
+    tables: int
+    rows: NotRequired[int]
+    expected: NotRequired[int]
+    all_rows: int
+    all_expected: int
+    took_s: NotRequired[float]
+    left_s: NotRequired[float | None]
+
+
+@keeps_unknown_keys
+class TableComparison(TypedDict):
+    """``differing`` has the first keys of the ``differing_rows``. See :class:`.TableResult`."""
+
+    table: str
+    rows: int
+    equal: bool
+    key_columns: NotRequired[list[str]]
+    differing: list[list[str]]
+    differing_rows: NotRequired[int]
+    unsettled: int
+    incomplete: bool
+    problem: NotRequired[str]
+    verdict: NotRequired[str]
+
+
+@keeps_unknown_keys
+class ComparisonResult(TypedDict):
+    equal: bool
+    seconds: float
+    tables: list[TableComparison]
+    verdict: NotRequired[str]
+
+
+@keeps_unknown_keys
+class RepairSummary(TypedDict):
+    """The tables that were repaired, and the number of changes that went into quarantine."""
+
+    tables: list[str]
+    quarantined: int
+
+
+@named("Comparison")
+@keeps_unknown_keys
+class Comparison(TypedDict):
+    """The comparison that is under way, or else the last one. The boot time ``ended_s`` identifies a result."""
+
+    under_way: bool
+    mode: NotRequired[str]
+    began_at: str
+    ended_at: str
+    ended_s: NotRequired[float | None]
+    error: str
+    remedy: NotRequired[str]
+    progress: ComparisonProgress | None
+    result: ComparisonResult | None
+    repaired: NotRequired[RepairSummary | None]
+
+
+# -- the replicator's report ----------------------------------------------------------------------------------
+
+
+class SubscriptionStatus(TypedDict):
+    """See :class:`.subscriptions.Stream`."""
+
+    name: str
+    enabled: bool
+    worker_pid: int | None
+    origin_lsn: str
+    reported_lsn: str
+    error_count: int
+    apply_errors: NotRequired[int]
+    altered: NotRequired[bool]
+    blocked_by: NotRequired[int | None]
+
+
+class ResyncSummary(TypedDict):
+    """See :class:`.rejoin.Rejoined`."""
+
+    ways: dict[str, str]
+    reasons: list[str]
+    kept: int
+    replaced: int
+    seconds: float
+
+
+class FollowStatus(TypedDict, total=False):
+    """The initial copy or the resync that is under way, or else the last one. See :class:`.follow.Progress`."""
+
+    under_way: bool
+    step: str
+    copying: bool
+    done: int
+    total: int
+    done_bytes: int
+    total_bytes: int
+    tables_done: int
+    tables: int
+    left_s: float | None
+    rejoined: ResyncSummary | None
+    first_error: str
+    error: str
+    remedy: str
+
+
+class DeliveryStatus(TypedDict):
+    """See :class:`.Delivery`."""
+
+    subscription: str
+    has_slot: bool
+    connected: bool
+    delivered_at: float | None
+    lag_s: float
+    lag_bytes: int
+
+
+class OutgoingStatus(TypedDict):
+    """See :class:`.StreamReport`."""
+
+    observed_at: float
+    writable: bool
+    deliveries: list[DeliveryStatus]
+    altered: list[str]
+    findings: list[FindingJson]
+    tables_digest: int
+
+
+class CommitObservation(TypedDict):
+    """The requested commit mode, whether the last test commit waited, and its boot time."""
+
+    synchronous: bool
+    waited: bool | None
+    observed_at: float | None
+
+
+class AuditObservation(TypedDict):
+    """The first problem that the last audit of the server found, and its boot time."""
+
+    problem: str
+    observed_at: float | None
+
+
+class CheckResult(TypedDict):
+    """The last finished run of the periodic checks. After an ``error`` the earlier findings stay.
+
+    ``number`` counts the runs. ``renew`` asks for new publications and write fences. ``failure`` is what PostgreSQL
+    logged when an apply worker failed last.
+    """
+
+    number: int
+    findings: list[FindingJson]
+    done: list[str]
+    renew: bool
+    error: str
+    failure: NotRequired[str]
+    failure_remedy: NotRequired[str]
+
+
+class DatabaseReport(TypedDict, total=False):
+    """The state of this gateway's database. It is empty before the replicator's first report.
+
+    A replicator of an earlier version reports neither ``condition``, ``commit``, ``audit`` nor ``outgoing``.
+    ``quarantined`` counts the changes that wait in quarantine, and ``kept_last`` is the id of the newest.
+    """
+
+    writable: bool
+    synchronous_standby: str
+    version: str
+    size_bytes: int
+    directory: str
+    condition: str
+    commit: CommitObservation
+    audit: AuditObservation
+    streams: list[SubscriptionStatus]
+    follows: bool
+    following: FollowStatus
+    outgoing: OutgoingStatus
+    quarantined: int
+    kept_last: int
+    verify: Comparison
+    checks: CheckResult
+
+
+# -- the status -----------------------------------------------------------------------------------------------
+
+
+class QuarantineCount(TypedDict):
+    """The changes that wait in one gateway's quarantine; None if that gateway does not answer."""
+
+    node: str
+    name: str
+    waiting: int | None
+
+
+@named("Data")
+class DataStatus(DatabaseReport, CommitStatus):
+    set_up: bool
+    problem: str
+    remedy: str
+    quarantine: list[QuarantineCount]
+
 
 #: None while the database is not shared.
-STATUS = Section[Json | None]("data")
+STATUS = Section[DataStatus | None]("data")
 
 
-class GetDataStatus(WebRequest[Json | None], name="data", rest="GET data"):
+class GetDataStatus(WebRequest[DataStatus | None], name="data", rest="GET data"):
     """The replication status."""
 
 
-class GetCoverage(WebRequest[Json], name="coverage", rest="GET data/coverage"):
+# -- the scope ------------------------------------------------------------------------------------------------
+
+
+class FieldCoverageJson(TypedDict):
+    """See :class:`.FieldCoverage`."""
+
+    name: str
+    type: str
+    kind: str
+    key: bool
+    why: str
+
+
+class TableCoverageJson(TypedDict):
+    """See :class:`.TableCoverage`."""
+
+    name: str
+    kind: str
+    declared: bool
+    rows: str
+    why: str
+    fields: list[FieldCoverageJson]
+
+
+@named("Coverage")
+class CoverageJson(TypedDict):
+    replicable: bool
+    counts: dict[str, int]
+    tables: list[TableCoverageJson]
+    warnings: list[FindingJson]
+
+
+class GetCoverage(WebRequest[CoverageJson], name="coverage", rest="GET data/coverage"):
     """The replication scope of each table."""
 
 
-class GetScope(ControlRequest[Json], name="scope", slow=True):
+class ExpandedScope(TypedDict):
+    """``scope`` is the text of :meth:`.Scope.to_json`."""
+
+    scope: str
+
+
+class GetScope(ControlRequest[ExpandedScope], name="scope", slow=True):
     """The replication scope, with its patterns expanded to the tables that exist."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Annotated, Any
+from typing import Annotated, NotRequired, TypedDict
 
 from ..errors import Finding
 from ..sentence import Sentence, joined, printable_only
-from ..values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
+from ..values import OMIT_DEFAULT, REQUIRED, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
 #: Types whose values all fit into those after them.
@@ -45,6 +45,23 @@ class ColumnLayout:
     generated: bool = False
 
 
+class ColumnLayoutJson(TypedDict):
+    name: str
+    type: str
+    travels: bool
+    required: bool
+    filled: bool
+    generated: bool
+
+
+class LayoutJson(TypedDict):
+    name: str
+    columns: list[ColumnLayoutJson]
+    key: list[str]
+    constraints: list[str]
+    labels: NotRequired[list[list[str]]]
+
+
 @dataclass(frozen=True)
 class Layout:
     """One shared table as a database has it.
@@ -66,13 +83,14 @@ class Layout:
         data = self.to_dict()
         return digest({**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_name)})
 
-    def to_dict(self) -> Json:
+    def to_dict(self) -> LayoutJson:
         """Return the form that is sent to the peer, within the limits of :meth:`from_dict`."""
         labels = self.labels if len(self.labels) <= _MAX_LABELS else ()
-        return dict(write(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS], labels=labels)))
+        data: LayoutJson = write(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS], labels=labels))
+        return data
 
     @classmethod
-    def from_dict(cls, data: Any) -> Layout:
+    def from_dict(cls, data: object) -> Layout:
         return read(cls, data)
 
 
@@ -306,5 +324,5 @@ def _split(type_name: str) -> tuple[str, str]:
     return name, length.rstrip(")")
 
 
-def _name(column: Mapping[str, Any]) -> str:
+def _name(column: ColumnLayoutJson) -> str:
     return str(column["name"])

@@ -1,0 +1,89 @@
+"""The requests between the gateways about their databases."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from ..core.rpc.request import PeerRequest
+from ..sentence import printable_only
+from ..values import Integer, PortNumber, matches, max_length, printable, read
+from .scope import MAX_TABLES
+
+#: Further alarms are neither sent nor read.
+MAX_SENT_ALARMS = 8
+MAX_ALARM_LENGTH = 600
+
+
+def _read_system_id(data: object) -> str:
+    if not str(data).isdigit():
+        raise ValueError("expected digits")
+    return str(data)
+
+
+def _read_alarm_text(data: object) -> str:
+    clean = printable_only(str(data)[:MAX_ALARM_LENGTH])
+    return data if isinstance(data, str) and data == clean else clean  # an unchanged Sentence stays translatable
+
+
+def _read_severity(data: object) -> str:
+    return "critical" if data == "critical" else "warning"
+
+
+_AlarmText = Annotated[str, _read_alarm_text]
+_Name = Annotated[str, printable(140)]
+_Lsn = Annotated[str, matches("[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")]
+_SystemId = Annotated[str, _read_system_id]
+
+
+class PeerAlarm(TypedDict):
+    """An alarm that the other gateway cannot detect itself. Its receiver shortens it and makes it printable."""
+
+    key: _AlarmText
+    severity: Annotated[Literal["warning", "critical"], _read_severity]
+    text: _AlarmText
+    remedy: _AlarmText
+
+
+def _read_first_alarms(data: object) -> list[PeerAlarm]:
+    return read(list[PeerAlarm], data[:MAX_SENT_ALARMS] if isinstance(data, list) else data)
+
+
+_Alarms = Annotated[list[PeerAlarm], _read_first_alarms]
+
+
+class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0):
+    """Tell the other gateway that this gateway's alarms have changed."""
+
+    alarms: _Alarms
+
+
+class PeerDatabaseInfo(TypedDict):
+    """``scope`` has a digest of each shared table's declaration."""
+
+    port: PortNumber
+    database: Annotated[str, printable(63), matches(".+")]
+    version: Integer
+    system: _SystemId
+    certificate: Annotated[str, max_length(16383)]
+    scope: Annotated[dict[_Name, _Name], max_length(MAX_TABLES)]
+    alarms: _Alarms
+
+
+class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_s=3.0):
+    """Ask how to connect to the other gateway's database, and for its scope and alarms."""
+
+
+class PeerForkPoint(TypedDict):
+    """A :class:`.ForkPoint`. The positions are zero unless ``role`` is ``active``."""
+
+    role: str
+    term: int
+    lsn: _Lsn
+    bulk_lsn: _Lsn
+    own_lsn: _Lsn
+    system: _SystemId
+    peer_id: NotRequired[object]
+
+
+class GetPeerForkPoint(PeerRequest[PeerForkPoint], name="data_fork"):
+    """Ask the active gateway where its data diverged from ours."""

@@ -1,0 +1,27 @@
+"""The agent's handle on the replicator."""
+
+from __future__ import annotations
+
+from ..agent.workers import WorkerDown, WorkerProcess
+from ..sentence import Sentence
+
+
+class ReplicatorDown(WorkerDown):
+    code = "replicator"
+
+
+class ReplicatorProcess(WorkerProcess):
+    """The worker that operates PostgreSQL. A write lease that it has granted expires without it.
+
+    :param shared: whether the database is shared. It may be prepared later.
+    """
+
+    MODULE = "flask_hsmx_cluster.replication"
+    NAME = Sentence("The replicator")
+    WHAT = Sentence("The database")
+    LOOK = Sentence("Check that PostgreSQL is running.")
+    Down = ReplicatorDown
+
+    def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:
+        super().__init__(log_level)
+        self.shared = shared

@@ -1,0 +1,257 @@
+"""The agent's requests to the replicator. Those of a failover are in :mod:`..core.rpc.worker_api`."""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from ..core.rpc.request import Arguments, WorkerRequest
+from ..errors import FindingJson
+from .api import Comparison, ComparisonMode, DatabaseReport, ExpandedScope, FollowStatus, SubscriptionStatus
+from .table_schema import LayoutJson
+
+# -- without a configuration ----------------------------------------------------------------------------------
+
+
+class Login(Arguments):
+    """``dsn`` is that of the agent's role. These requests also work before a cluster exists."""
+
+    dsn: str
+
+
+class ScopedLogin(Login):
+    """``scope`` is the text of :meth:`.Scope.to_json`."""
+
+    scope: str
+
+
+class StandBy(Login, WorkerRequest[None], name="stand_by"):
+    """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
+
+    node_id: str
+
+
+class LeaveCluster(Login, WorkerRequest[None], name="forget"):
+    """Remove all database objects of this node, keep the host's data, and archive the rows in quarantine."""
+
+    node_id: str
+
+
+class ServerInfo(TypedDict):
+    """What the peer needs to connect."""
+
+    port: int
+    database: str
+    version: int
+    system: str
+    certificate: str
+
+
+class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
+    """``certificate`` is our server's, as PEM."""
+
+    certificate: str
+
+
+class SurveyJson(TypedDict):
+    """See :class:`.DatabaseFacts`."""
+
+    port: int
+    version: int
+    system: str
+    tables: dict[str, list[str]]
+    shared_bytes: int
+    free_bytes: int | None
+    findings: list[FindingJson]
+
+
+class SurveyDatabase(ScopedLogin, WorkerRequest[SurveyJson], name="survey"):
+    """Describe the database for the preflight checks. ``listen`` has our addresses on the links."""
+
+    listen: list[str]
+
+
+class RenewSecrets(Login, WorkerRequest[None], name="renew_secrets"):
+    """Replace the server's certificate and the agent's password. ``path`` is the credentials file."""
+
+    path: str
+
+
+class RowCounts(TypedDict):
+    rows: dict[str, int]
+
+
+class CountRows(ScopedLogin, WorkerRequest[RowCounts], name="count_rows"):
+    """Count the rows of each shared table."""
+
+
+class LayoutList(TypedDict):
+    layouts: list[LayoutJson]
+
+
+class GetLayouts(ScopedLogin, WorkerRequest[LayoutList], name="layouts"):
+    """Read the layouts of the named shared tables."""
+
+    names: list[str]
+
+
+class ExpandScope(ScopedLogin, WorkerRequest[ExpandedScope], name="expanded_scope"):
+    """Add the tables that the patterns of a scope cover."""
+
+
+class TableNames(TypedDict):
+    tables: list[str]
+
+
+class ListStillShared(ScopedLogin, WorkerRequest[TableNames], name="still_shared"):
+    """List the formerly shared tables of a scope that this pair shares."""
+
+    node_id: str
+    peer_id: str
+
+
+# -- the configuration ----------------------------------------------------------------------------------------
+
+
+class PeerDatabaseJson(TypedDict):
+    """See :class:`.PeerDatabase`."""
+
+    node_id: str
+    name: NotRequired[str]
+    addresses: list[str]
+    former: NotRequired[list[str]]
+    port: int
+    database: str
+    certificate: str
+    system: str
+    password: str
+    own_password: str
+
+
+class ReplicatorConfigJson(TypedDict):
+    """See :class:`.ReplicatorConfig`. Earlier agents send fewer keys.
+
+    ``declared`` is the scope. ``scope`` is the part of it that a replicator of version 0.1 understands.
+    """
+
+    dsn: str
+    node_id: str
+    name: str
+    peer: PeerDatabaseJson | None
+    declared: NotRequired[str]
+    scope: str
+    synchronous: bool
+    listen: NotRequired[list[str]]
+    host_url: NotRequired[str]
+    commit_events: NotRequired[bool]
+    state_dir: NotRequired[str]
+
+
+class ConfigureResult(TypedDict):
+    writable: bool
+
+
+class Configure(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
+    """Create or update our schema, publications, write fence, slots and the peer's access.
+
+    :ivar keep_lease: this gateway may be active, so a lease that is still valid is kept. Else nobody may write.
+    """
+
+    setup: ReplicatorConfigJson
+    keep_lease: bool
+
+
+class ChangedSubscriptions(TypedDict):
+    changed: list[str]
+
+
+class OrderPeerAddresses(WorkerRequest[ChangedSubscriptions], name="reach"):
+    """On the passive gateway: change the order in which the peer's addresses are tried."""
+
+    addresses: list[str]
+
+
+# -- periodic work --------------------------------------------------------------------------------------------
+
+
+class MaintainActive(WorkerRequest[None], name="tend_active"):
+    """Complete a takeover, and publish the sequence positions."""
+
+
+class SubscriptionList(TypedDict):
+    streams: list[SubscriptionStatus]
+
+
+class MaintainPassive(WorkerRequest[SubscriptionList], name="tend_passive"):
+    """Keep the sequences ahead, and the fork slots at the present position."""
+
+
+class GetReport(WorkerRequest[DatabaseReport], name="look"):
+    """Read the state of this gateway's database."""
+
+
+class ConditionReply(TypedDict):
+    condition: str
+
+
+class GetCondition(WorkerRequest[ConditionReply], name="condition", timeout_s=1.0):
+    """Ask for the database's :class:`.Condition`. It is known also while no report can be read."""
+
+
+class CheckNumber(TypedDict):
+    """The number that the result of the run will have in the report."""
+
+    number: int
+
+
+class StartChecks(WorkerRequest[CheckNumber], name="check"):
+    """Start the periodic checks in the background. The passive gateway also compares the schema with the peer's."""
+
+    passive: bool
+
+
+class StartComparison(WorkerRequest[Comparison], name="verify"):
+    """On the passive gateway: begin to compare the shared tables with the active one's."""
+
+    mode: ComparisonMode = "requested"
+
+
+# -- changes of the role --------------------------------------------------------------------------------------
+
+
+class Confirmation(TypedDict):
+    confirmed: bool
+    took_s: float
+    writable: bool
+
+
+class ConfirmWrites(WorkerRequest[Confirmation], name="confirm", timeout_s=5.0):
+    """Wait until the peer has all writes so far, but at most ``patience_s``."""
+
+    patience_s: float
+
+
+class ForkPoint(TypedDict):
+    """Where the active gateway's data diverged from the passive one's; see :class:`.promotion.Fork`.
+
+    ``system`` identifies the active gateway's database.
+    """
+
+    term: int
+    lsn: str
+    bulk_lsn: str
+    own_lsn: str
+    system: str
+
+
+class OwnForkPoint(ForkPoint):
+    peer_id: str | None
+
+
+class GetForkPoint(WorkerRequest[OwnForkPoint], name="fork"):
+    """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
+
+
+class Follow(WorkerRequest[FollowStatus], name="follow"):
+    """On the passive gateway: start the initial copy or the resync in the background."""
+
+    fork: ForkPoint
