@@ -205,9 +205,10 @@ def test_the_check_names_the_guard_for_a_write_at_start(monkeypatch: pytest.Monk
 @pytest.mark.slow
 def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
-    code = "import flask.cli; from flask_hsmx_cluster.installation import host_app; host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
+    code = (
         "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
         "host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
+    )
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
     assert json.loads(result.stdout)["node"]["role"] == "active"
     assert "it takes more than" in result.stderr
