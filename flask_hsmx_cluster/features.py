@@ -5,6 +5,7 @@ Each process loads one file of each feature that has it:
 - ``api.py``, in every process, declares requests and the section of the status.
 - ``agent.py``, in the agent, has ``register(agent)``.
 - ``web.py``, in the web app, has ``register(blueprint)``.
+- ``rest.py``, in the web app, adds to the REST API what the declarations cannot say.
 - ``cli.py``, on the command line, declares commands.
 - ``participant.py``, in the services worker, follows the role.
 """
@@ -38,7 +39,7 @@ FEATURES = (
 )
 
 
-def load(part: Literal["api", "agent", "web", "cli", "participant"]) -> list[ModuleType]:
+def load(part: Literal["api", "agent", "web", "rest", "cli", "participant"]) -> list[ModuleType]:
     """Import one file of each feature that has it, and return the modules in the order of the features."""
     names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
     return [import_module(name) for name in names if find_spec(name)]

@@ -1,4 +1,4 @@
-"""The REST API: the agent's verbs as JSON, under the same permissions as the pages.
+"""The REST API: the declared requests as JSON, under the same permissions as the pages.
 
 A request that changes something must be JSON and carry the header ``X-HSMX-Cluster`` (any value) or a CSRF
 token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight.
@@ -16,87 +16,64 @@ from flask_wtf.csrf import validate_csrf
 from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
+from .. import features
 from ..core.rpc.client import read_json
+from ..core.rpc.request import VERBS, WEB_VERBS, Argument, Verb, WebRequest
+from ..core.rpc.schema import Schema
+from ..core.web import rest
+from ..core.web.state import state
 from ..errors import ClusterError, RequestRefused
-from ..networks import alias_import
-from ..networks.api import MAX_LIST
 from ..sentence import Sentence
 from ..settings import model as settings
-from ..settings import rest_input
-from ..verbs import ADMINISTER, BOOLEAN, CONFIRM_TIME, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
-from . import rest_handover
+from ..values import Json
 from .access import needs
+from .handover import act_after
 from .host_compatibility import complete_body
-from .page import call, json_error
+from .page import json_error
+from .reached_address import connected_addresses
 
 #: Longest request, bytes: the settings plus the other arguments.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
-_WHOLE = re.compile("-?[0-9]{1,19}")
-_ALIAS_ARGUMENTS = {
-    "lines": Argument(
-        str,
-        {"type": "string", "description": f"A list of IP aliases, or CSV; {MAX_LIST} characters at most."},
-    ),
-    "port": Argument(str, {"type": "string", "description": "The interface of the lines that name none."}).optional(),
-    "dry_run": BOOLEAN.optional(),
-    "confirm_within_s": CONFIRM_TIME,
-}
-_ALIASES = Verb(
-    "aliases",
-    ADMINISTER,
-    rest="POST aliases",
-    summary="Add a list of IP aliases, or preview it",
-    arguments=_ALIAS_ARGUMENTS,
-)
-#: Requests that the web app answers itself; the agent has no such verbs.
-_WEB_ONLY = (
-    _ALIASES,
-    Verb("interfaces", VIEW, rest="GET interfaces", summary="Own addresses of both gateways"),
-    Verb("promise", VIEW, rest="GET promise", summary="The longest outage for each fault"),
-    Verb("data", VIEW, rest="GET data", summary="The replication status"),
-    Verb("coverage", VIEW, rest="GET data/coverage", summary="The replication scope of each table"),
-    Verb(
-        "export",
-        VIEW,
-        rest="GET data/quarantine/export",
-        summary="All rows as a file",
-        arguments={**ROW_FILTER, "format": choice("json", "csv").optional(default="json")},
-    ),
-    Verb("support", ADMINISTER, rest="GET support", summary="One file for support, from both gateways"),
-    Verb("openapi", VIEW, rest="GET openapi.json", summary="This description"),
-)
+_INTEGER = re.compile("-?[0-9]{1,19}")
+
+
+class GetOpenApi(WebRequest[Json], name="openapi", rest="GET openapi.json"):
+    """This description."""
+
+
+features.load("api")
+features.load("rest")
 #: Every request of the REST API, by path under ``api/`` and method.
-OPERATIONS = {(verb.rest.split()[1], verb.rest.split()[0]): verb for verb in (*VERBS.values(), *_WEB_ONLY) if verb.rest}
+OPERATIONS = {
+    (verb.rest.split()[1], verb.rest.split()[0]): verb for verb in (*VERBS.values(), *WEB_VERBS.values()) if verb.rest
+}
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add a view for each verb that has a path and no view of its own."""
+    """Add a view for each request that has a path and no view of its own."""
     for (path, method), verb in OPERATIONS.items():
-        if verb.name in VERBS and not verb.own_view:
-            view = _reader(verb) if method == "GET" else _writer(verb, partial(call, verb.name))
-            blueprint.add_url_rule(f"/api/{path}", view_func=view, methods=[method])
-    add_aliases = _writer(_ALIASES, partial(alias_import.add, call))
-    blueprint.add_url_rule("/api/aliases", view_func=add_aliases, methods=["POST"])
+        if not verb.own_view or verb.name in rest.WEB_HANDLERS:
+            view = _make_get_view(verb) if method == "GET" else _make_post_view(verb)
+            blueprint.add_url_rule(f"/api/{path}", f"api_{method.lower()}_{verb.name}", view, methods=[method])
 
 
-def _reader(verb: Verb) -> Callable[[], Response]:
+def _make_get_view(verb: Verb) -> Callable[[], Response]:
     @needs(verb.permission)
     def view() -> Response:
         query = {
-            name: request.args.get(name, argument.schema.get("default"), type=argument.kind)
+            name: request.args.get(name, argument.default, type=argument.kind)
             for name, argument in (verb.query or verb.arguments).items()
         }
-        arguments = {name: value for name, value in query.items() if value is not None or verb.arguments[name].nullable}
+        arguments = {name: value for name, value in query.items() if value is not None}
         try:
-            return jsonify(call(verb.name, **arguments))
+            return jsonify(state().call(verb.name, **arguments))
         except ClusterError as error:
             return json_error(error)
 
-    view.__name__ = f"api_get_{verb.name}"
     return view
 
 
-def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], Response]:
+def _make_post_view(verb: Verb) -> Callable[[], Response]:
     @needs(verb.permission)
     def view() -> Response:
         if not _passes_csrf_check():
@@ -108,13 +85,9 @@ def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], R
                 403,
             )
         try:
-            arguments = _arguments(verb.arguments)
-            ignored_keys = _check_settings(arguments)
-            remarks = {"ignored_keys": ignored_keys} if ignored_keys else {}
-            accepted = rest_handover.accept(verb.name, arguments, handle, remarks)
-            return accepted or jsonify(handle(**arguments) | remarks)
+            return _dispatch(verb, _read_arguments(verb.arguments))
         except ClusterError as error:
-            return json_error(error, 400 if isinstance(error, _Malformed) else None)
+            return json_error(error, 400 if isinstance(error, _MalformedBody) else None)
         except RequestEntityTooLarge:
             return json_error(
                 RequestRefused(
@@ -123,11 +96,25 @@ def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], R
                 413,
             )
 
-    view.__name__ = f"api_post_{verb.name}"
     return view
 
 
-class _Malformed(RequestRefused):
+def _dispatch(verb: Verb, arguments: Json) -> Response:
+    """Carry out a POST request. One that disconnects its caller is answered first."""
+    ignored_keys = [
+        path for name, validate in rest.VALIDATORS.items() if name in arguments for path in validate(arguments[name])
+    ]
+    remarks = {"ignored_keys": ignored_keys} if ignored_keys else {}
+    if handler := rest.WEB_HANDLERS.get(verb.name):
+        return jsonify(handler(arguments) | remarks)
+    send = partial(state().call, verb.name, **arguments)
+    disconnects = rest.DISCONNECT_CHECKS.get(verb.name)
+    if disconnects and (addresses := connected_addresses()) and disconnects(arguments, addresses):
+        return act_after(jsonify(accepted=True, **remarks), send)
+    return jsonify(send() | remarks)
+
+
+class _MalformedBody(RequestRefused):
     """The request body does not fit the verb."""
 
 
@@ -145,43 +132,42 @@ def _passes_csrf_check() -> bool:
     return True
 
 
-def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
+def _read_body() -> Json:
     if (request.content_length or 0) > MAX_BODY:
-        raise _Malformed(Sentence("The body is longer than %(limit)s bytes.", limit=MAX_BODY))
+        raise _MalformedBody(Sentence("The body is longer than %(limit)s bytes.", limit=MAX_BODY))
     if (data := complete_body()) is None:
-        raise _Malformed(
+        raise _MalformedBody(
             "The body is shorter than its Content-Length.",
             "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.",
         )
     try:
         body = read_json(data or b"{}")
     except ValueError:
-        raise _Malformed("The body is not JSON.") from None
+        raise _MalformedBody("The body is not JSON.") from None
     if not isinstance(body, dict):
-        raise _Malformed("The body is not a JSON object.")
+        raise _MalformedBody("The body is not a JSON object.")
     # Flask-Security takes a user's token from the body, too.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
-    rest_input.normalise(body, lambda: {port["name"] for port in call("ports")["ports"]})
-    for name, value in body.items():
+    return body
+
+
+def _read_arguments(known: Mapping[str, Argument]) -> Json:
+    """Return the body's arguments in their strict form. Their bounds are left to the receiver."""
+    arguments = _read_body()
+    for name, normalisers in rest.NORMALISERS.items():
+        for normalise in normalisers if name in arguments else ():
+            arguments[name] = normalise(arguments[name])
+    for name, value in arguments.items():
         if name not in known:
-            raise _Malformed(
+            raise _MalformedBody(
                 Sentence("There is no argument %(name)s.", name=f"{name!r:.60}"),
                 Sentence("Known: %(known)s.", known=", ".join(known) or "none"),
             )
         if type(value) is not known[name].kind:
-            raise _Malformed(
+            raise _MalformedBody(
                 Sentence("The argument %(name)s must be a %(kind)s.", name=repr(name), kind=known[name].kind.__name__)
             )
-    return body
-
-
-def _check_settings(arguments: dict[str, Any]) -> list[str]:
-    """Check the arguments that hold settings. Remove a program's own keys from them, and return their paths."""
-    ignored_keys = rest_input.drop_own_keys(arguments.get("ends"), Mapping[str, settings.LinkEnd], "ends")
-    if "settings" in arguments:
-        ignored_keys += rest_input.drop_own_keys(arguments["settings"], settings.Settings, "settings")
-        settings.from_dict(arguments["settings"])
-    return ignored_keys
+    return arguments
 
 
 def check_query() -> Response | None:
@@ -192,26 +178,26 @@ def check_query() -> Response | None:
     path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.rpartition("/api/")[2])
     verb = OPERATIONS[path, "GET"]
     for name, argument in (verb.query or verb.arguments).items():
-        problem = _problem(request.args.getlist(name), argument.schema)
+        problem = _check_parameter(request.args.getlist(name), argument.schema)
         if problem:
             return json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
     return None
 
 
-def _problem(texts: list[str], schema: Schema) -> str:
-    """Return what is wrong with a parameter, or nothing."""
+def _check_parameter(texts: list[str], schema: Schema) -> str:
+    """Return what is wrong with a query parameter; empty if it is valid."""
     if schema["type"] != "array":
         if len(texts) > 1:
             return "may be given once"
-        return next((_wrong(text, schema) for text in texts), "")
+        return next((_check_value(text, schema) for text in texts), "")
     if len(texts) > schema["maxItems"]:
         return Sentence("may be given %(maxItems)s times", maxItems=schema["maxItems"])
-    return next(filter(None, (_wrong(text, schema["items"]) for text in texts)), "")
+    return next(filter(None, (_check_value(text, schema["items"]) for text in texts)), "")
 
 
-def _wrong(text: str, schema: Schema) -> str:
+def _check_value(text: str, schema: Schema) -> str:
     if schema["type"] == "integer":
-        if not _WHOLE.fullmatch(text):
+        if not _INTEGER.fullmatch(text):
             return "must be a whole number"
         if int(text) < schema["minimum"]:
             return f"must be {schema['minimum']} at least"

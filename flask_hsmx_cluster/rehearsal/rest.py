@@ -1,0 +1,21 @@
+"""Reads the weekly window of a REST request as people type it."""
+
+from __future__ import annotations
+
+from ..core.web import rest
+from . import window
+
+
+@rest.normalises("day")
+def normalise_day(value: object) -> object:
+    return value.strip().lower() if isinstance(value, str) else value
+
+
+@rest.normalises("time")
+def normalise_time(value: object) -> object:
+    return window.normalise_time(value) if isinstance(value, str) else value
+
+
+@rest.normalises("zone")
+def normalise_zone(value: object) -> object:
+    return window.normalise_zone(value) if isinstance(value, str) else value

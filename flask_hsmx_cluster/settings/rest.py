@@ -1,0 +1,80 @@
+"""Settings in the REST API: how they are read, and when saving them disconnects the caller."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+
+from ..core.node.api import GetStatus, ListPorts
+from ..core.web import rest
+from ..core.web.state import state
+from ..errors import ClusterError
+from . import differences, model, rest_input
+from .api import GetSettings, ResolveConflict, RestoreRevision, RevertSettings, SaveSettings
+
+
+@rest.normalises("settings")
+def normalise_settings(settings: object) -> object:
+    rest_input.normalise_settings(settings, lambda: {port["name"] for port in state().send(ListPorts())["ports"]})
+    return settings
+
+
+@rest.normalises("ends")
+def normalise_ends(ends: object) -> object:
+    rest_input.normalise_ends(ends)
+    return ends
+
+
+for _argument in ("duration_s", "within_s", "confirm_within_s"):
+    rest.normalises(_argument)(partial(rest_input.normalise_duration, _argument))
+
+
+@rest.validates("settings")
+def validate_settings(settings: object) -> list[str]:
+    ignored_keys = rest_input.drop_own_keys(settings, model.Settings, "settings")
+    model.from_dict(settings)
+    return ignored_keys
+
+
+@rest.validates("ends")
+def validate_ends(ends: object) -> list[str]:
+    return rest_input.drop_own_keys(ends, Mapping[str, model.LinkEnd], "ends")
+
+
+@rest.may_disconnect(SaveSettings)
+def saving_disconnects(request: SaveSettings, addresses: Collection[str]) -> bool:
+    return _dry_run_removes(request, addresses)
+
+
+@rest.may_disconnect(RestoreRevision)
+def restoring_disconnects(request: RestoreRevision, addresses: Collection[str]) -> bool:
+    return _dry_run_removes(request, addresses)
+
+
+def _dry_run_removes(request: SaveSettings | RestoreRevision, addresses: Collection[str]) -> bool:
+    if request.dry_run:
+        return False
+    try:
+        preview = state().send(type(request)(**request.to_json() | {"dry_run": True}))
+    except ClusterError:
+        return False  # the request itself says why
+    return any(address in preview.get("moves", ()) for address in addresses)
+
+
+@rest.may_disconnect(RevertSettings)
+def reverting_disconnects(request: RevertSettings, addresses: Collection[str]) -> bool:
+    cluster = state().send(GetStatus())["cluster"]
+    trial = cluster.get("unconfirmed") if cluster else None
+    if not trial or request.revision not in (None, trial["revision"]):
+        return False
+    return any(address in trial["moves_back"] for address in addresses)
+
+
+@rest.may_disconnect(ResolveConflict)
+def resolving_disconnects(request: ResolveConflict, addresses: Collection[str]) -> bool:
+    current = state().send(GetSettings())
+    if current["conflict"] is None or current["settings"] is None:
+        return False
+    mine, theirs = differences.sides(current)
+    kept = mine if request.keep == "mine" else theirs
+    return any(address in differences.moves(current["settings"], kept["settings"], address) for address in addresses)

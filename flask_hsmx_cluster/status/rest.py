@@ -1,0 +1,51 @@
+"""Says when a failover disconnects the caller of the REST API."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+
+from ..core.health.status import Status
+from ..core.node.api import FailOver, GetStatus, SetMaintenance
+from ..core.web import rest
+from ..core.web.state import state
+from ..errors import RequestRefused
+from ..linux.clock import boot_time_s
+from ..peer.rest import may_hand_over
+from ..readiness import READY_TIMEOUT_S
+from ..sentence import Sentence, joined
+from ..web.handover import moves_with_role
+
+READY_POLL_INTERVAL_S = 0.25
+
+
+@rest.may_disconnect(FailOver)
+def failover_disconnects(request: FailOver, addresses: Collection[str]) -> bool:
+    return _will_move(addresses, request.force)
+
+
+@rest.may_disconnect(SetMaintenance)
+def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str]) -> bool:
+    return request.on and _will_move(addresses, request.force)
+
+
+def _will_move(addresses: Collection[str], force: bool) -> bool:
+    status = state().send(GetStatus())
+    if not moves_with_role(status, addresses) or not may_hand_over(status):
+        return False  # the address stays, or the agent refuses
+    if not force:
+        _require_ready(status)
+    return True
+
+
+def _require_ready(status: Status) -> None:
+    """Wait for readiness here: if the agent did, it could fail over before anything is answered."""
+    deadline = boot_time_s() + READY_TIMEOUT_S
+    while not status["readiness"]["ready"]:
+        if boot_time_s() >= deadline:
+            raise RequestRefused(
+                Sentence("A failover would not work now. %(why)s", why=joined(status["readiness"]["reasons"])),
+                Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
+            )
+        time.sleep(READY_POLL_INTERVAL_S)
+        status = state().send(GetStatus())
