@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from .core.health.status import AlarmStatus
@@ -11,40 +11,10 @@ from .sentence import Sentence
 
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
-#: A silent gateway may be rebooting. Replacing it is advised only after this time, s.
-REPLACE_DELAY_S = 600.0
 #: The keys of alarms that report what an operator does on purpose. Nobody is notified of them.
 PLANNED = frozenset({"maintenance", "restart"})
 #: An alarm is news only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
 OUTLIVE_DELAY_S = 30.0
-#: The topic whose page helps with an alarm, by the first words of its key. The longest match counts.
-TOPICS = {
-    word: topic
-    for topic, words in {
-        "links": "path loss mtu hold carrier unseen restart peer arbiter",
-        "settings": "settings reference stale_wait conflict refused stray own_address port link address not_forwarding",
-        "conflict": "settings_conflict",
-        "networks": (
-            "missing routes routing advertise other_router enslaved unreachable uplink sysctl proxy_arp virtual_mac"
-        ),
-        "data": "data database degraded stale wal apply not_following not_ready",
-        "verify": "data_differs data_unverified",
-        "coverage": "scopes schema table column",
-        "services": "services service hook hooks check guests standby conntrack",
-        "leave": "replaced terms foreign_machine",
-        "quarantine": "quarantine",
-        "files": "files",
-        "pppoe": "pppoe",
-        "notifications": "notify",
-        "firewall": "firewall",
-        "certificates": "certificate",
-        "rehearsal": "rehearsal",
-    }.items()
-    for word in words.split()
-}
-#: The alarms that a silent gateway explains, or that only its return can end.
-_OF_SILENCE = frozenset({"peer", "degraded", "wal_kept", "stale", "data_differs"})
-_PEER_MAY_HAVE_MORE = frozenset({"stale", "data_differs", "database_restored"})
 _SELECTED = float("-inf")
 
 
@@ -140,12 +110,6 @@ class CauseFilter:
         return _SELECTED if now >= due_at else due_at
 
 
-def topic(key: str) -> str:
-    """Return the topic whose page helps with an alarm; ``events`` if there is none."""
-    words = key.removeprefix("peer_").split("_")
-    return TOPICS.get("_".join(words[:2])) or TOPICS.get(words[0], "events")
-
-
 def by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     """Return the alarms of a status with the critical ones first."""
     return sorted(alarms, key=lambda alarm: alarm["severity"] != "critical")
@@ -158,54 +122,3 @@ def root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     0.2.0 reports no such field.
     """
     return by_severity(alarm for alarm in alarms if not alarm.get("cause"))
-
-
-def next_step(status: Mapping[str, Any]) -> str:
-    """Return the one action or topic that helps most now."""
-    node = status["node"]
-    peer = status["peer"]
-    causes = root_causes(status["alarms"])
-    topics = [topic(alarm["key"]) for alarm in causes]
-    critical = [topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
-    if status["cluster"] is None:
-        return "create"
-    if node["role"] == "standalone":
-        return next(iter(topics), "settings")
-    if peer is None:
-        return "pair"
-    if peer["role"] == "unknown":
-        return _step_without_peer(status)
-    steps = {
-        "conflict": status["cluster"]["conflict"],
-        "end_maintenance": node["maintenance_left_s"] is not None,
-        "reconnect": any(path["kind"] == "sync" and path["state"] == "down" for path in status["paths"]),
-        **dict.fromkeys(critical, True),
-    }
-    if step := next((name for name, needed in steps.items() if needed), None):
-        return step
-    if any(gateway["waiting"] for gateway in (status["data"] or {}).get("quarantine", ())):
-        return "quarantine"
-    return next(iter(topics), "failover" if status["readiness"]["ready"] else "events")
-
-
-def _step_without_peer(status: Mapping[str, Any]) -> str:
-    """Return the next step while the other gateway is silent. Replacing it gives up whatever only it has."""
-    ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
-    if "stale_wait" in ages:
-        return "data"
-    if "restart" in ages:
-        return "events"
-    if status["node"]["phase"] in ("holding", "waiting"):
-        return "reconnect"  # the virtual IP still answers, or this gateway is cut off itself
-    for alarm in root_causes(status["alarms"]):
-        if alarm["severity"] == "critical" and alarm["key"] not in _OF_SILENCE:
-            return topic(alarm["key"])  # the silent gateway may be the sound one
-    if (status.get("renewal") or {}).get("kind"):
-        return "certificates"  # the guide asks for a reboot
-    if status["peer"].get("maintenance"):
-        return "events"
-    quarantine = (status["data"] or {}).get("quarantine", ())
-    has_quarantine = any(gateway["waiting"] for gateway in quarantine if gateway["node"] == status["peer"]["id"])
-    if has_quarantine or ages.keys() & _PEER_MAY_HAVE_MORE or status["node"]["role"] != "active":
-        return "links"
-    return "replace" if ages.get("peer", 0.0) >= REPLACE_DELAY_S else "links"

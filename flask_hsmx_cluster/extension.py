@@ -4,144 +4,63 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
-from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from flask import Blueprint, Flask, Response, appcontext_pushed, current_app, has_request_context
+from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
-from . import signals, user
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import ControlClient
+from .core.web.state import EXTENSION_KEY, AppState, UserName
+from .core.web.state import Action as Action
+from .core.web.state import Permission as Permission
+from .core.web.state import state as core_state
 from .entry_point import command_for
 from .errors import ConfigError
-from .event_feed import EventFeed
-from .firewall.check import check, stated
-from .firewall.rules import Peer, Service, Use
+from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
-from .replication.coverage import Coverage, cover
-from .replication.declare import Declared, read
-from .replication.host_database import Models, hide_from_alembic, is_postgresql, models, url_of
-from .replication.rules import Declaration, rules_where
+from .replication.coverage import Coverage
+from .replication.host_app import HostDatabase, host_database
+from .replication.host_database import hide_from_alembic
+from .replication.rules import Declaration
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
-from .verbs import VERBS
 
 if TYPE_CHECKING:
     from .agent.config import AgentConfig
 
-#: The permission that a request needs.
-Action = Literal["view", "administer"]
-#: The host's decision whether the present user may. Only ``True`` lets somebody in.
-Permission = Callable[[Action], bool]
-#: Returns the name of the present request's user; None or empty if there is none.
-UserName = Callable[[], str | None]
 
 log = logging.getLogger(__name__)
-_EXTENSION = "hsmx_cluster"
-#: Returns the rules of the host's own firewall.
-FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
-#: Events fetched per request.
-EVENTS_AT_ONCE = 100
+#: The public name of the firewall report.
+firewall = firewall_report
 
 
 @dataclass(frozen=True)
-class _State:
-    """The extension's state for one app.
+class _State(AppState):
+    """The extension's state for one app, with its whole configuration.
 
-    :param database: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None.
-    :param metadata: the host's tables, if it has given them itself.
-    :param declarations: the declarations made with :meth:`HSMXCluster.scope`, by table.
-    :param firewall_rules: the function that returns the host's firewall rules; at most one.
     :param hooks: the registrations made with :meth:`HSMXCluster.hook` and :meth:`HSMXCluster.health_check`.
     """
 
     config: Config
-    client: ControlClient
-    permission: Permission | None
-    database: Any
-    metadata: MetaData | None
-    declarations: Mapping[str, Declaration]
     hooks: Sequence[Registered]
-    blueprint: Blueprint
-    firewall_rules: Sequence[FirewallRules]
-    user: UserName
 
-    def user_name(self) -> str:
-        """Return the name of the present user, of a request or of the command line; empty if it is unknown."""
-        if not has_request_context():
-            return user.current()
-        try:
-            name = self.user()
-            return "" if name is None else user.cleaned(str(name))
-        except Exception:  # a failover must not depend on it
-            log.exception("The host's user callable has failed")
-            return ""
-
-    def allows(self, action: Action) -> bool:
-        """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
-        return self.permission is None or self.permission(action) is True
+    @property
+    def database(self) -> object:
+        """A Flask-SQLAlchemy object, an SQLAlchemy engine, or None."""
+        return self.part(HostDatabase).db
 
     def database_url(self) -> str | None:
-        """Return the URL of the host's database, or None."""
-        return self.config.database_url or url_of(self.database)
-
-    def models(self) -> Models:
-        """Return the host's tables."""
-        return models(self.database, self.metadata, self.config.database_url)
-
-    def tables(self) -> MetaData | None:
-        """Return the tables of the shared database, or None."""
-        return self.models().shared
-
-    def declared(self) -> Declared:
-        """Return the replication scope as currently declared.
-
-        :raises ConfigError: a declaration cannot work; names table and field.
-        """
-        found = self.models()
-        return read(found.shared, self.declarations, rules_where(self.config.local_interfaces), found.elsewhere)
+        return self.part(HostDatabase).url()
 
     def coverage(self) -> Coverage:
-        """Return what is shared of each table and field, and why.
-
-        :raises ConfigError: a declaration cannot work; names table and field.
-        """
-        return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()), call=self.call)
-
-    def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Call the agent, then send the verb's signal."""
-        with user.acting(self.user_name() if VERBS[verb].changes else ""):
-            result = self.client.call(verb, **arguments)
-        if VERBS[verb].signal and not arguments.get("dry_run"):
-            signal_name, *names = VERBS[verb].signal
-            signal = getattr(signals, signal_name)
-            app = current_app._get_current_object()  # type: ignore[attr-defined]
-            known = {**arguments, **result}
-            try:
-                signal.send(app, **{name: known.get(name) for name in names})
-            except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
-                log.exception("A receiver of the signal %s has failed", signal.name)
-        return result
-
-    @cached_property
-    def event_feed(self) -> EventFeed:
-        return EventFeed(self.client, EVENTS_AT_ONCE)
-
-    def send_events(self, after: int | None) -> int:
-        """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
-        events, cursor = self.event_feed.read(after)
-        app = current_app._get_current_object()  # type: ignore[attr-defined]
-        for event in events:
-            signals.send_event(app, event)
-        return cursor
+        return self.part(HostDatabase).coverage()
 
 
 class HSMXCluster:
@@ -209,7 +128,7 @@ class HSMXCluster:
         """
         from .web import layout, read_only, sessions
 
-        if _EXTENSION in app.extensions:
+        if EXTENSION_KEY in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
         permission = permission or self._permission
         if permission is None and not self._allow_unprotected:
@@ -225,19 +144,16 @@ class HSMXCluster:
         config = Config.load(
             app.config, firmware_version=self._firmware_version, register_blueprint=self._register_blueprint
         )
-        database = _checked_database(self._db if db is None else db)
-        app.extensions[_EXTENSION] = _State(
-            config,
-            ControlClient(config.control_socket),
-            permission,
-            database,
+        database = HostDatabase(
+            _checked_database(self._db if db is None else db),
             _checked_metadata(self._metadata if metadata is None else metadata),
             self._declarations,
-            self._hooks,
-            self.blueprint,
-            self._firewall_rules,
-            user,
+            config.database_url,
+            config.local_interfaces,
         )
+        parts = (database, config.files, HostFirewall(self._firewall_rules))
+        client = ControlClient(config.control_socket)
+        app.extensions[EXTENSION_KEY] = _State(config, client, permission, user, parts, agent_config, self._hooks)
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
@@ -328,7 +244,7 @@ class HSMXCluster:
 
         It never raises, and may be a second old. It needs an app context only if this object serves several gateways.
         """
-        app_state = current_app.extensions.get(_EXTENSION) if current_app else None
+        app_state = current_app.extensions.get(EXTENSION_KEY) if current_app else None
         if app_state is not None and app_state.config.control_socket in self._roles:
             return self._roles[app_state.config.control_socket].get()
         return next(iter(self._roles.values())).get() if len(self._roles) == 1 else "unknown"
@@ -372,41 +288,9 @@ def state() -> _State:
 
     :raises ConfigError: there is no current app, or ``init_app`` was not called for it.
     """
-    if not current_app:
-        raise ConfigError("HSMXCluster needs a Flask app context.", "Use `with app.app_context():`.")
-    found = current_app.extensions.get(_EXTENSION)
-    if not isinstance(found, _State):
-        raise ConfigError(
-            f"HSMXCluster is not set up for the app {current_app.name!r}.", "Call cluster.init_app(app) first."
-        )
-    return found
-
-
-def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
-    """Return the agent's firewall report, with the findings about the host's own rules first.
-
-    :raises ConfigError: the host's function fails, or returns an invalid rule.
-    """
-    found = state()
-    report = found.call("firewall", peers=list(peers))
-    services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
-    sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
-    findings = [
-        finding.as_dict()
-        for function in found.firewall_rules
-        for finding in check(stated(_host_rules(function)), services, list(sources.values()))
-    ]
-    return {**report, "findings": [*findings, *report["findings"]]}
-
-
-def _host_rules(function: FirewallRules) -> list[Any]:
-    try:
-        return list(function())
-    except Exception as error:
-        log.exception("The rules of the host's firewall cannot be read")
-        raise ConfigError(
-            f"The host's firewall rules cannot be read: {type(error).__name__}.", "See the web app's log."
-        ) from error
+    app_state = core_state()
+    assert isinstance(app_state, _State)
+    return app_state
 
 
 def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
@@ -416,8 +300,8 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     """
     from .agent.config import AgentConfig
 
-    found = state()
-    config = found.config
+    app_state = state()
+    config = app_state.config
     return AgentConfig(
         state_dir=str(config.state_dir),
         control_socket=str(config.control_socket),
@@ -427,15 +311,15 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         http_port=config.http_port,
         heartbeat_port=config.heartbeat_port,
         allowed_uids=config.allowed_uids,
-        database_url=found.database_url(),
+        database_url=host_database().url(),
         node_name=config.node_name,
         log_level=config.log_level,
         language=config.language,
-        scope=_scope(found),
+        scope=host_database().scope_json(),
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,
-        services=_services(found, hook_runner),
+        services=_services(app_state, hook_runner),
         pppd=str(config.pppd),
         own_addresses=config.own_addresses,
         firewall=config.firewall,
@@ -445,25 +329,19 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     )
 
 
-def _services(found: _State, hook_runner: Sequence[str]) -> str:
+def _services(app_state: _State, hook_runner: Sequence[str]) -> str:
     """Return services, hooks and checks as JSON; empty if there are none."""
-    registered = [entry.stated for entry in found.hooks]
+    registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
         registered = [entry for entry in registered if entry.number < 0]
     hooks = [entry for entry in registered if isinstance(entry, Hook)]
     checks = [entry for entry in registered if isinstance(entry, Check)]
-    config = found.config
+    config = app_state.config
     stated = ServicesConfig(
         config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
     )
     return stated.to_json() if stated else ""
-
-
-def _scope(found: _State) -> str:
-    """Return the replication scope as JSON; empty if nothing can be replicated."""
-    known = found.tables() is not None or found.declarations
-    return found.declared().scope.to_json() if known and is_postgresql(found.database_url()) else ""
 
 
 def _path_of(view: str) -> str:

@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from flask import Blueprint, redirect, url_for
 
+from ..core.health.status import Status
+from ..core.web.state import state
+from ..core.web.status_parts import add_status_context, add_status_parts
+from ..sentence import Sentence
 from ..translate import gettext as _
 from ..translate import number
 from ..web import forms
 from ..web.access import needs
+from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..web.page import Answer, call, demand, page, show_message
+from . import text
+from .api import STATUS
+from .config import Files
 
 
 def register(blueprint: Blueprint) -> None:
@@ -16,6 +24,17 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/files", "files", files, methods=["GET"])
     blueprint.add_url_rule("/files/sync", "sync_files", sync_files, methods=["POST"])
     blueprint.add_url_rule("/files/<name>/allow", "allow_deletions", allow_deletions, methods=["POST"])
+    add_menu_entry(MenuEntry(DATA_MENU, 40, Sentence("Files"), "files", is_offered=_has_files))
+    add_status_context(_status_context)
+    add_status_parts("files", measured=True)
+
+
+def _status_context(status: Status) -> dict[str, object]:
+    return {"files": text.describe(status)}
+
+
+def _has_files(status: Status | None) -> bool:
+    return bool(state().part(Files).trees or (status and STATUS.of(status)))
 
 
 @needs("view")

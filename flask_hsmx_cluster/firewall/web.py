@@ -7,12 +7,14 @@ from typing import Any
 from flask import Blueprint, Response, jsonify, request
 
 from ..errors import ClusterError
-from ..extension import firewall
+from ..sentence import Sentence
 from ..translate import gettext as _
 from ..web import page as web_page
 from ..web.access import needs
+from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..web.page import Answer, json_error
 from . import text as firewall_words
+from .host_app import firewall_report
 from .rules import MOST_PEERS
 
 
@@ -20,6 +22,7 @@ def register(blueprint: Blueprint) -> None:
     """Add the page and the request."""
     blueprint.add_url_rule("/firewall", "firewall", page)
     blueprint.add_url_rule("/api/firewall", "api_get_firewall", api)
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 50, Sentence("Firewall rules"), "firewall"))
 
 
 @needs("view")
@@ -30,7 +33,7 @@ def page() -> Answer:
     problem = None
     report = None
     try:
-        report = firewall(named)
+        report = firewall_report(named)
     except ClusterError as error:
         if error.code == "agent_unavailable":
             raise
@@ -51,7 +54,7 @@ def page() -> Answer:
 def api() -> Response:
     """Return the same as JSON."""
     try:
-        return jsonify(firewall(_named()))
+        return jsonify(firewall_report(_named()))
     except ClusterError as error:
         return json_error(error)
 

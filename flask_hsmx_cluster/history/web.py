@@ -8,8 +8,10 @@ import re
 from flask import Blueprint, Response, abort, render_template, request
 
 from ..errors import ClusterError
+from ..sentence import Sentence
 from ..values import Json
 from ..web.access import needs
+from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, page
 from . import drawing, support_file, text
 from .config import INCIDENT_ID, SPANS
@@ -27,6 +29,9 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/history/support", "support", support)
     blueprint.add_url_rule("/api/support", "api_get_support", api_support)
     blueprint.context_processor(lambda: {"history_words": text, "history_axis": drawing.Axis, "history_strip": strip})
+    menu = MenuSection(30, Sentence("History"))
+    add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
+    add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
 
 
 @needs("view")

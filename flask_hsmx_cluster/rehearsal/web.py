@@ -9,13 +9,15 @@ from zoneinfo import available_timezones
 from flask import Blueprint, abort, redirect, render_template, request, url_for
 from wtforms import BooleanField, Field, StringField, ValidationError
 
+from ..core.web.state import state
 from ..errors import ChecksFailed, RequestRefused
-from ..extension import state
+from ..sentence import Sentence
 from ..translate import gettext as _
 from ..translate import zone_name
 from ..web import forms
 from ..web.access import needs
 from ..web.form_fields import ChoiceField, clean
+from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, demand, page, show_message
 from . import text as say
 from .sheet import SHEET_ID
@@ -59,6 +61,7 @@ def register(blueprint: Blueprint) -> None:
         ("/sheets/<sheet_id>/live", rehearsal_live, "GET"),
     ):
         blueprint.add_url_rule(f"/rehearsal{path}", view.__name__, view, methods=[method])
+    add_menu_entry(MenuEntry(MenuSection(40, Sentence("Rehearsal")), 10, Sentence("Rehearsal"), "rehearsal"))
 
 
 @needs("view")

@@ -6,11 +6,15 @@ from typing import Any
 
 from flask import Blueprint, redirect, render_template, request, url_for
 
-from ..extension import state
+from ..core.health.status import Status
+from ..core.web.state import state
+from ..core.web.status_parts import add_status_context
+from ..sentence import Sentence
 from ..text import status as words
 from ..translate import gettext as _
 from ..web import forms, handover
 from ..web.access import needs
+from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, demand, page, show_message
 from . import text as renewal_words
 
@@ -27,6 +31,13 @@ def register(blueprint: Blueprint) -> None:
         ("/failover", renewal_failover, "POST"),
     ):
         blueprint.add_url_rule(f"/renewal{path}", view.__name__, view, methods=[method])
+    title = Sentence("Certificates and upgrades")
+    add_menu_entry(MenuEntry(MenuSection(60, title), 10, title, "renewal"))
+    add_status_context(_status_context)
+
+
+def _status_context(status: Status) -> dict[str, object]:
+    return {"renewal": renewal_words.summary(status["renewal"])}
 
 
 @needs("view")

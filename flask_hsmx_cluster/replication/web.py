@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from flask import Blueprint, Response, jsonify
 
+from ..core.health.status import Status
+from ..core.web.status_parts import add_status_context, add_status_parts
 from ..errors import ClusterError
-from ..extension import state
+from ..sentence import Sentence
 from ..web.access import needs
+from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..web.page import Answer, call, json_error, page
+from . import text
+from .api import STATUS
+from .host_app import host_database
 
 
 def register(blueprint: Blueprint) -> None:
@@ -18,12 +24,24 @@ def register(blueprint: Blueprint) -> None:
         ("/api/data/coverage", api_data_coverage),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=["GET"])
+    add_menu_entry(MenuEntry(DATA_MENU, 50, Sentence("What is shared"), "coverage"))
+    add_status_context(_status_context)
+    add_status_parts("data", measured=True)
+
+
+def _status_context(status: Status) -> dict[str, object]:
+    return {"data": text.describe(status)}
+
+
+def has_database(status: Status | None) -> bool:
+    """Return whether the pages about replicated data apply to this gateway."""
+    return host_database().is_replicable() or bool(status and STATUS.of(status))
 
 
 @needs("view")
 def coverage() -> Answer:
     """Show what is shared of every table and field, and why."""
-    return page("coverage", coverage=state().coverage())
+    return page("coverage", coverage=host_database().coverage())
 
 
 @needs("view")
@@ -38,4 +56,4 @@ def api_data_data() -> Response:
 @needs("view")
 def api_data_coverage() -> Response:
     """Return which tables and columns are shared."""
-    return jsonify(state().coverage().as_dict())
+    return jsonify(host_database().coverage().as_dict())

@@ -16,6 +16,7 @@ from ..services import text as services_words
 from ..text import status as words
 from ..text.status import Kind
 from ..values import Json
+from .next_step import next_step
 
 _ROLES: dict[str, Kind] = {"active": "ok", "passive": "ok", "unknown": "bad"}
 _READINGS: dict[str, Kind] = {"held": "ok", "answered": "ok", "blind": "plain"}
@@ -36,7 +37,7 @@ def print_status(status: Json) -> None:
 
 def _print_advice(status: Json) -> None:
     notices = [words.notice(status), notify_words.notice(status)]
-    step = alarms.next_step(status)
+    step = next_step(status)
     if any(notices) or step != "failover":
         click.echo()
     for notice in filter(None, notices):

@@ -7,18 +7,35 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Literal
-
-from markupsafe import Markup, escape
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from ..alarms import root_causes
+from ..core.health.text import SIGNS as SIGNS
+from ..core.health.text import Kind as Kind
+from ..core.health.text import (
+    active_gateway,
+    describe_failover,
+    describe_link,
+    describe_path_state,
+    describe_role,
+    describe_unprobed,
+    list_virtual_ips,
+)
+from ..core.health.topics import TOPICS
+from ..core.i18n.formats import (
+    escape_controls,
+    format_duration,
+    format_milliseconds,
+    format_size,
+    join_with_and,
+    mark_up_code,
+    strip_prefix_length,
+)
 from ..sentence import Sentence
-from ..translate import format_time, ngettext, number
+from ..translate import format_time
 from ..translate import gettext as _
 
-#: Control characters, line separators, bidirectional controls and lone surrogates.
-_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 #: The notice about unreplicated data, by whether the database and files are shared.
 NOTICES = {
     (False, False): Sentence("Only the addresses are shared. Guests, vouchers and files are not replicated."),
@@ -30,9 +47,6 @@ NOTICES = {
 NOT_POSTGRESQL = Sentence(
     "The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL would share."
 )
-Kind = Literal["ok", "warn", "bad", "info", "plain"]
-#: A symbol for each kind of status, so that colour is never the only cue.
-SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
 #: Symbol and label for each sharing mode of a table or field.
 SHARED = {
     "shared": ("⇄", Sentence("shared")),
@@ -41,16 +55,6 @@ SHARED = {
     "mirrored": ("⇋", Sentence("swapped between the gateways")),
     "computed": ("=", Sentence("computed")),
 }
-
-
-def visible(text: str) -> str:
-    r"""Return untrusted text with control characters escaped, as in ``\u001b``."""
-    return _UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
-
-
-def with_code(text: str) -> Markup:
-    """Return a text as HTML, with the commands between its backticks as code."""
-    return Markup(re.sub("`([^`]+)`", r"<code>\1</code>", str(escape(text))))
 
 
 def shared(kind: str) -> str:
@@ -65,87 +69,10 @@ def table_count(counts: Mapping[str, int]) -> str:
     return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
 
 
-def duration(seconds: float | None) -> str:
-    """Return a length of time in its two largest units: ``3 days 4 h``, ``2 min 5 s``, ``12 s``."""
-    if seconds is None:
-        return "–"
-    if 0 <= seconds < 1:
-        return _("less than 1 s")
-    left = max(0, int(seconds))
-    days, left = divmod(left, 86400)
-    hours, left = divmod(left, 3600)
-    minutes, left = divmod(left, 60)
-    if days:
-        text = ngettext("1 day", "%(n)s days", days)
-        return f"{text} {hours} h" if hours else text
-    if hours:
-        return f"{hours} h {minutes} min" if minutes else f"{hours} h"
-    if minutes:
-        return f"{minutes} min {left} s" if left else f"{minutes} min"
-    return f"{left} s"
-
-
-def milliseconds(value: float | None) -> str:
-    """Return a short time: ``0.3 ms``, ``45 ms``, ``2.1 s``, ``1 min 5 s``."""
-    if value is None:
-        return "–"
-    if round(value) < 1000:
-        return f"{number(value, 1 if value < 10 and value % 1 else 0)} ms"
-    return f"{number(value / 1000, 1)} s" if value < 60_000 else duration(value / 1000)
-
-
-def size(count: int) -> str:
-    """Return a number of bytes in PostgreSQL's units: ``512 B``, ``16 MB``, ``1.5 GB``."""
-    value = float(max(0, count))
-    unit = "B"
-    for larger in ("kB", "MB", "GB", "TB"):
-        if value < 1024:
-            break
-        value = value / 1024
-        unit = larger
-    return f"{value:.0f} {unit}" if value >= 10 or unit == "B" else f"{number(value, 1)} {unit}"
-
-
 def notice(status: dict[str, Any]) -> str:
     """Return the notice about unreplicated data; empty if everything is replicated."""
     text = NOTICES[status["data"] is not None, status["files"] is not None]
     return _(text) if text else ""
-
-
-def join(items: Sequence[str]) -> str:
-    """Return ``a``, ``a and b``, or ``a, b and c``."""
-    if len(items) < 2:
-        return "".join(items)
-    return _("%(several)s and %(last)s", several=", ".join(items[:-1]), last=items[-1])
-
-
-def addresses(status: dict[str, Any]) -> str:
-    """Return the virtual IPs without prefix length, joined."""
-    return join([bare(vip["address"]) for vip in status["virtual_ips"]])
-
-
-def bare(address: str) -> str:
-    """Return an address without its prefix length."""
-    return address.partition("/")[0]
-
-
-def role(name: str) -> str:
-    """Return the word for a role."""
-    return {
-        "active": _("Active"),
-        "passive": _("Passive"),
-        "standalone": _("Standalone"),
-        "unknown": _("Unreachable"),
-    }.get(name, name)
-
-
-def active(status: dict[str, Any]) -> dict[str, Any] | None:
-    """Return id, name, ``since_s`` and ``why`` of the active gateway; None if none is known to be active."""
-    if "active" in status:
-        return status["active"] or None
-    # The web app was upgraded, and the agent is not restarted yet.
-    found = (gateway for gateway in (status["node"], status["peer"]) if gateway and gateway["role"] == "active")
-    return next(({"since_s": None, "why": "", **gateway} for gateway in found), None)
 
 
 def headline(status: dict[str, Any]) -> str:
@@ -158,7 +85,7 @@ def headline(status: dict[str, Any]) -> str:
         return _("The cluster settings are not in force on this gateway")
     if peer is not None and here["role"] == peer["role"] == "active":
         return _("Both gateways are active (split-brain)")
-    if serving := active(status):
+    if serving := active_gateway(status):
         return _("%(name)s is active", name=serving["name"])
     if peer is None or peer["role"] != "unknown":
         return _("No gateway is active")
@@ -171,21 +98,21 @@ def condition(status: dict[str, Any]) -> Kind:
     """Return the colour of the headline's lamp. It is green only if one gateway serves and nothing needs attention."""
     severities = {alarm["severity"] for alarm in root_causes(status["alarms"])}
     is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
-    if not active(status) or is_split or "critical" in severities:
+    if not active_gateway(status) or is_split or "critical" in severities:
         return "bad"
     return "warn" if severities or not status["readiness"]["ready"] else "ok"
 
 
 def since(status: dict[str, Any], show_time: Callable[[float], str] = format_time) -> str:
     """Return since when and why the active gateway serves; empty if that is not known."""
-    serving = active(status)
+    serving = active_gateway(status)
     if serving is None or serving["since_s"] is None:
         return ""
     when = show_time(time.time() - serving["since_s"])
-    age = duration(serving["since_s"])
+    age = format_duration(serving["since_s"])
     if not serving["why"]:
         return _("Since %(when)s (%(age)s).", when=when, age=age)
-    return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=visible(_(serving["why"])))
+    return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=escape_controls(_(serving["why"])))
 
 
 def details(status: dict[str, Any]) -> list[str]:
@@ -199,9 +126,11 @@ def details(status: dict[str, Any]) -> list[str]:
 
 
 def _answers(status: dict[str, Any]) -> str:
-    if not (serving := active(status)):
+    if not (serving := active_gateway(status)):
         return ""
-    answering = join([bare(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"])
+    answering = join_with_and(
+        [strip_prefix_length(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"]
+    )
     if not answering:
         return _("%(name)s answers on no virtual IP.", name=serving["name"])
     return _("%(name)s answers on %(addresses)s.", name=serving["name"], addresses=answering)
@@ -262,40 +191,6 @@ def proof_line(proof: dict[str, Any]) -> tuple[str, str, str]:
     return "", subject, f" – {text}"
 
 
-def step(name: str, status: dict[str, Any]) -> str:
-    """Return the label of a next step, or of an alarm's topic; see :mod:`..alarms`."""
-    return {
-        "create": _("Create a cluster"),
-        "pair": _("Show a pairing code"),
-        "failover": _("Fail over …"),
-        "replace": _("Replace %(name)s …", name=status["peer"]["name"] if status["peer"] else ""),
-        "reconnect": _("Reconnect the sync cable"),
-        "end_maintenance": _("End maintenance …"),
-        "leave": _("Leave the cluster …"),
-        "links": _("Check the links"),
-        "settings": _("Open the settings"),
-        "conflict": _("Compare the settings"),
-        "networks": _("Open IP aliases and networks"),
-        "data": _("Check the replication"),
-        "verify": _("Compare the data"),
-        "coverage": _("Check the shared tables"),
-        "services": _("Check the services"),
-        "quarantine": _("Open quarantine"),
-        "files": _("Check the files"),
-        "pppoe": _("Check the PPPoE connections"),
-        "notifications": _("Check the notifications"),
-        "firewall": _("Check the firewall rules"),
-        "certificates": _("Open certificates and upgrades"),
-        "rehearsal": _("Open the rehearsal"),
-        "events": _("Show the events"),
-    }[name]
-
-
-def path_state(state: str) -> str:
-    """Return the word for a path's state."""
-    return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
-
-
 def reading(name: str) -> str:
     """Return the label for a virtual IP's probe result."""
     return {
@@ -309,24 +204,10 @@ def reading(name: str) -> str:
     }.get(name, name)
 
 
-def unprobed(count: int) -> str:
-    """Return the warning about new addresses that were saved without a conflict probe."""
-    return _(
-        "%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
-        "alarm appears if another device uses one of them.",
-        n=count,
-    )
-
-
-def failed_over(answer: dict[str, Any]) -> str:
-    """Return the confirmation of a failover."""
-    return _("%(name)s is active now. It took %(time)s.", name=answer["to"], time=milliseconds(answer["took_ms"]))
-
-
 def failover_plan(status: dict[str, Any]) -> list[str]:
     """Return what a failover will do, step by step, before it is done."""
     peer = status["peer"]
-    shared = addresses(status)
+    shared = list_virtual_ips(status)
     if peer is None:
         return [_("Nothing happens: no other gateway has joined this cluster.")]
     here = status["node"]["name"]
@@ -356,7 +237,11 @@ def maintenance_plan(status: dict[str, Any]) -> list[str]:
     steps = []
     if status["node"]["role"] == "active" and status["peer"] is not None:
         steps.append(
-            _("%(peer)s takes over %(addresses)s first.", addresses=addresses(status), peer=status["peer"]["name"])
+            _(
+                "%(peer)s takes over %(addresses)s first.",
+                addresses=list_virtual_ips(status),
+                peer=status["peer"]["name"],
+            )
         )
     return [
         *steps,
@@ -407,7 +292,10 @@ def _leaving(status: dict[str, Any]) -> list[str]:
         ]
     if peer is None:
         return [
-            _("This gateway releases %(addresses)s. No gateway answers there any more.", addresses=addresses(status)),
+            _(
+                "This gateway releases %(addresses)s. No gateway answers there any more.",
+                addresses=list_virtual_ips(status),
+            ),
             _("Its cluster settings are removed."),
         ]
     if peer["role"] == "unknown":
@@ -415,7 +303,7 @@ def _leaving(status: dict[str, Any]) -> list[str]:
             _(
                 "%(peer)s is unreachable. If it is off, no gateway answers on %(addresses)s any more.",
                 peer=peer["name"],
-                addresses=addresses(status),
+                addresses=list_virtual_ips(status),
             ),
             _(
                 "If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`). This gateway then "
@@ -428,7 +316,7 @@ def _leaving(status: dict[str, Any]) -> list[str]:
         _(
             "%(peer)s continues alone with %(addresses)s. If this gateway is active, it fails over first.",
             peer=peer["name"],
-            addresses=addresses(status),
+            addresses=list_virtual_ips(status),
         ),
         _("The cluster settings and the cluster's key are removed from this gateway."),
         _(
@@ -466,11 +354,6 @@ def replace_plan(status: dict[str, Any]) -> list[str]:
     ]
 
 
-def link_name(kind: str) -> str:
-    """Return the label of a link kind."""
-    return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Guest network link")}.get(kind, kind)
-
-
 def preference_status(status: dict[str, Any]) -> str:
     """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
     found = status.get("preference")
@@ -480,7 +363,7 @@ def preference_status(status: dict[str, Any]) -> str:
         return (
             _(
                 "This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
-                time=duration(found["delay_s"]),
+                time=format_duration(found["delay_s"]),
             )
             if status["node"]["role"] == "passive"
             else ""
@@ -489,7 +372,7 @@ def preference_status(status: dict[str, Any]) -> str:
         return _(
             "%(name)s is the preferred gateway: it takes over again in %(time)s.",
             name=found["name"],
-            time=duration(found["left_s"]),
+            time=format_duration(found["left_s"]),
         )
     if found["why"]:
         return _(
@@ -508,7 +391,7 @@ def may_take_over(status: dict[str, Any]) -> bool:
 def take_over_plan(status: dict[str, Any]) -> list[str]:
     """Return the steps and risks of a forced takeover."""
     peer = status["peer"]["name"]
-    shared = addresses(status)
+    shared = list_virtual_ips(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
         _("%(peer)s is unreachable, but the virtual IP still answers. It probably still serves guests.", peer=peer)
@@ -523,3 +406,27 @@ def take_over_plan(status: dict[str, Any]) -> list[str]:
         _("Both gateways then accept writes. When they reach each other again, the writes of one go to quarantine."),
         _("To be safe, first switch %(peer)s off or pull its cable to the guests.", peer=peer),
     ]
+
+
+def step(name: str, status: dict[str, Any]) -> str:
+    """Return the label of a next step, or of an alarm's topic."""
+    if name == "replace":
+        return _("Replace %(name)s …", name=status["peer"]["name"] if status["peer"] else "")
+    return _(TOPICS[name].label)
+
+
+# Former names.
+duration = format_duration
+milliseconds = format_milliseconds
+size = format_size
+join = join_with_and
+visible = escape_controls
+with_code = mark_up_code
+bare = strip_prefix_length
+role = describe_role
+active = active_gateway
+link_name = describe_link
+path_state = describe_path_state
+failed_over = describe_failover
+addresses = list_virtual_ips
+unprobed = describe_unprobed

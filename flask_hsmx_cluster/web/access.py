@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 from flask import Response, abort, current_app, request
 
+from ..core.web.state import Action, state
 from ..errors import NotAllowed, RequestRefused
-from ..extension import Action, state
 from ..sentence import Sentence
 from .page import json_error
 

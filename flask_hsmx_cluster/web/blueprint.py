@@ -6,23 +6,11 @@ from typing import Any
 
 from flask import Blueprint, Response
 
+from .. import features
 from ..extension import state
-from ..files import web as files_web
-from ..firewall import web as firewall_web
-from ..history import web as history_web
-from ..interfaces import web as interfaces_web
-from ..networks import web as networks_web
-from ..notify import web as notify_web
-from ..peer import web as peer_web
-from ..pppoe import web as pppoe_web
-from ..rehearsal import web as rehearsal_web
-from ..renewal import web as renewal_web
-from ..replication import web as replication_web
-from ..replication.quarantine import web as quarantine_web
-from ..settings import web as settings_web
 from ..text import status as words
 from ..translate import TEMPLATE_NAMES
-from . import access, api, host_compatibility, monitoring, openapi, relay, views
+from . import access, api, host_compatibility, monitoring, openapi, pending, relay, views
 
 
 def create_blueprint() -> Blueprint:
@@ -36,26 +24,8 @@ def create_blueprint() -> Blueprint:
     blueprint.before_request(api.check_query)
     blueprint.after_request(_add_security_headers)
     blueprint.context_processor(_template_names)
-    for module in (
-        views,
-        peer_web,
-        settings_web,
-        history_web,
-        quarantine_web,
-        files_web,
-        networks_web,
-        interfaces_web,
-        firewall_web,
-        pppoe_web,
-        notify_web,
-        rehearsal_web,
-        renewal_web,
-        api,
-        replication_web,
-        openapi,
-        monitoring,
-        relay,
-    ):
+    features.load("api")
+    for module in (*features.load("web"), views, pending, api, openapi, monitoring, relay):
         module.register(blueprint)
     return blueprint
 
@@ -70,11 +40,11 @@ def _add_security_headers(response: Response) -> Response:
 
 
 def _template_names() -> dict[str, Any]:
-    found = state()
+    app_state = state()
     return {
         **TEMPLATE_NAMES,
         "words": words,
-        "hsmx_base": found.config.base_template,
-        "network_settings_url": found.config.network_settings_url,
-        "firewall_url": found.config.firewall_url,
+        "hsmx_base": app_state.config.base_template,
+        "network_settings_url": app_state.config.network_settings_url,
+        "firewall_url": app_state.config.firewall_url,
     }

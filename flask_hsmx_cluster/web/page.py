@@ -7,22 +7,17 @@ from typing import Any, Literal
 from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
-from .. import alarms
-from ..arbiter import text as arbiter_words
+from ..core.health.text import active_gateway, describe_unprobed
+from ..core.node.api import GetStatus
+from ..core.rpc.request import ControlRequest, Reply, unchecked_reply
+from ..core.web.masks import apply_masks, has_mask
+from ..core.web.state import state
+from ..core.web.status_parts import status_context
 from ..errors import ClusterError, RequestRefused
-from ..extension import state
-from ..files import text as files_words
-from ..notify.config import without_tokens
-from ..renewal import text as renewal_words
-from ..replication import text as data_words
-from ..replication.quarantine.masking import MASKED_VERBS, masked
-from ..services import text as services_words
-from ..text import status as words
 from ..translate import gettext as _
 from . import forms, live
-from .diagram import describe, diagram
 from .layout import render_page
-from .navigation import is_settings_tab, navigation, place
+from .navigation import build_menu
 
 #: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
 FLASH = "hsmx-cluster"
@@ -44,15 +39,22 @@ HTTP_STATUS = {
 }
 
 
-def call(verb: str, **arguments: Any) -> dict[str, Any]:
-    """Call the agent. All pages and REST do it here, so a user who may only view gets no token and no row's values.
+def send(agent_request: ControlRequest[Reply]) -> Reply:
+    """Send a request to the agent. All pages do it here, so a user who may only view gets no secrets.
 
     :raises ClusterError: the agent's error.
     """
-    answer = state().call(verb, **arguments)
-    if (verb != "settings" and verb not in MASKED_VERBS) or state().allows("administer"):
-        return answer
-    return without_tokens(answer) if verb == "settings" else masked(verb, answer)
+    return unchecked_reply(agent_request, call(agent_request.wire_name, **agent_request.to_json()))
+
+
+def call(verb: str, **arguments: Any) -> dict[str, Any]:
+    """Send a request by its name, as the REST API does; see :func:`send`."""
+    reply = state().call(verb, **arguments)
+    return apply_masks(verb, reply) if has_mask(verb) and not may_administer() else reply
+
+
+def may_administer() -> bool:
+    return state().allows("administer")
 
 
 def demand(form: Any) -> None:
@@ -64,40 +66,16 @@ def demand(form: Any) -> None:
         )
 
 
-def status_context(status: dict[str, Any]) -> dict[str, Any]:
-    """Return the template context of the parts that show the status."""
-    return {
-        "status": status,
-        "drawing": diagram(status),
-        "drawing_text": describe(status),
-        "data": data_words.describe(status),
-        "services": services_words.describe(status),
-        "preference": words.preference_status(status),
-        "files": files_words.describe(status),
-        "renewal": renewal_words.summary(status["renewal"]),
-        "arbiter": arbiter_words.describe(status),
-        "active": words.active(status),
-        "next_step": alarms.next_step(status),
-        "place": place,
-        "alarms": [{**alarm, "topic": alarms.topic(alarm["key"])} for alarm in alarms.by_severity(status["alarms"])],
-        "ticking": live.ticking,
-        "may": state().allows("administer"),
-        "may_take_over": (possible := words.may_take_over(status)),
-        "take_over_plan": words.take_over_plan(status) if possible else [],
-    }
-
-
 def page(template: str, /, **context: Any) -> str:
     """Render a template with the context that all pages have."""
     if context.setdefault("status", None):
         context = {**status_context(context["status"]), "hsmx_version": live.version(context["status"]), **context}
-    context.setdefault("may", state().allows("administer"))
+    context.setdefault("may", may_administer())
     context.setdefault("actions", _action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
     context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _moved()
     context |= {
-        "hsmx_navigation": navigation(context["status"]),
-        "settings_tab": is_settings_tab(),
+        "hsmx_navigation": build_menu(context["status"]),
         "ticking": live.ticking,
     }
     return render_page(template, **context)
@@ -108,7 +86,7 @@ def _moved() -> list[tuple[str, str]]:
     if not (former := request.args.get("moved_from")):
         return []
     try:
-        serving = words.active(call("status"))
+        serving = active_gateway(send(GetStatus()))
     except ClusterError:
         return []
     if serving is None:
@@ -151,7 +129,7 @@ def say_saved(answer: dict[str, Any], paired: bool) -> None:
             "warn",
         )
     if answer["unprobed"]:
-        show_message(words.unprobed(answer["unprobed"]), "warn")
+        show_message(describe_unprobed(answer["unprobed"]), "warn")
 
 
 def ports() -> list[dict[str, Any]]:

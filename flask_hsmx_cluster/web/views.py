@@ -4,42 +4,29 @@ from __future__ import annotations
 
 import gzip
 import time
+from collections.abc import Iterable
 from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
+from ..alarms import by_severity
+from ..core.health.topics import topic_of
+from ..core.web.state import state
+from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, status_context
 from ..decision.bounds import Site
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError
-from ..extension import state
+from ..sentence import Sentence
+from ..status.next_step import next_step
 from ..text import promise as promise_words
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import forced
 from . import forms, handover, live
 from .access import needs
-from .page import Answer, call, demand, http_status, json_error, page, show_message, status_context, wants_json
+from .diagram import describe, diagram
+from .navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
+from .page import Answer, call, demand, http_status, json_error, may_administer, page, show_message, wants_json
 
-#: Parts of the status that an open page keeps current, each a template in ``parts/``.
-PARTS = (
-    "headline",
-    "alarms",
-    "diagram",
-    "readiness",
-    "proofs",
-    "virtual_ips",
-    "paths",
-    "data",
-    "files",
-    "services",
-    "actions",
-    "notices",
-    "inside",
-    "plan_failover",
-    "plan_maintenance",
-    "plan_leave",
-)
-#: The parts with measurements, which a page fetches now and then although there is no news.
-FIGURES = ("proofs", "paths", "data", "files", "services")
 #: How long a web worker answers "no news" without asking the agent again, s.
 TRUSTED_S = 1.0
 _LATEST = "hsmx_cluster.latest"
@@ -60,6 +47,29 @@ def register(blueprint: Blueprint) -> None:
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     blueprint.register_error_handler(ClusterError, problem)
+    add_menu_entry(MenuEntry(MenuSection(10, Sentence("Status")), 10, Sentence("Status"), "index"))
+    add_status_context(_status_context)
+    add_status_parts("headline", "alarms", "diagram", "readiness", "virtual_ips", "actions", "notices", "inside")
+    add_status_parts("plan_failover", "plan_maintenance", "plan_leave")
+    add_status_parts("proofs", "paths", measured=True)
+
+
+def _status_context(status: dict[str, Any]) -> dict[str, Any]:
+    """Return the template context of the parts that show the status."""
+    return {
+        "status": status,
+        "drawing": diagram(status),
+        "drawing_text": describe(status),
+        "preference": words.preference_status(status),
+        "active": words.active(status),
+        "next_step": next_step(status),
+        "place": topic_url,
+        "alarms": [{**alarm, "topic": topic_of(alarm["key"])} for alarm in by_severity(status["alarms"])],
+        "ticking": live.ticking,
+        "may": may_administer(),
+        "may_take_over": (possible := words.may_take_over(status)),
+        "take_over_plan": words.take_over_plan(status) if possible else [],
+    }
 
 
 def problem(error: ClusterError) -> Answer:
@@ -112,7 +122,7 @@ def _news(seen: str, figures: str | None) -> Answer:
     current_app.extensions[_LATEST] = latest, time.monotonic() + TRUSTED_S
     if figures is None and seen == latest:
         return "", 204
-    names = PARTS if seen != latest else (*FIGURES, "inside") if figures == "all" else FIGURES
+    names = PARTS if seen != latest else (*MEASURED_PARTS, "inside") if figures == "all" else MEASURED_PARTS
     serving = words.active(status)
     response = jsonify(
         version=latest,
@@ -127,7 +137,7 @@ def _news(seen: str, figures: str | None) -> Answer:
     return response
 
 
-def _parts(status: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+def _parts(status: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
     context = status_context(status)

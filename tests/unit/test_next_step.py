@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.alarms import REPLACE_DELAY_S, next_step
+from flask_hsmx_cluster.status.next_step import REPLACE_DELAY_S, next_step
 
 
 def silent_peer(silent_s, *keys, quarantined=0):

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.agent.control_server import MAX_WAITING
-from flask_hsmx_cluster.alarms import next_step
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
 from flask_hsmx_cluster.firewall import rules as firewall_rules
@@ -23,6 +22,7 @@ from flask_hsmx_cluster.firewall.rules import rules as rules_for
 from flask_hsmx_cluster.sentence import with_keys
 from flask_hsmx_cluster.settings import model as settings
 from flask_hsmx_cluster.settings import rules
+from flask_hsmx_cluster.status.next_step import next_step
 
 from ..unit.rehearsal.examples import RehearsalVerbs
 from .renewing import Renewing

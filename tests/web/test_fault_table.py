@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.alarm_causes import fold
-from flask_hsmx_cluster.alarms import next_step
+from flask_hsmx_cluster.status.next_step import next_step
 
 from ..fault_table import RECORDINGS, Row, read_rows
 from .conftest import PREFIX

@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster import RequestRefused, alarms
+from flask_hsmx_cluster import RequestRefused
+from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
 from flask_hsmx_cluster.text import status as words
 from flask_hsmx_cluster.web import handover, live, views
 from flask_hsmx_cluster.web.diagram import diagram
-from flask_hsmx_cluster.web.navigation import place
+from flask_hsmx_cluster.web.navigation import topic_url
 from flask_hsmx_cluster.web.page import show_message
 
 from .conftest import PREFIX
@@ -133,9 +134,9 @@ def test_alarms_come_by_severity_with_remedy_and_link(client: Any, formed: FakeA
 def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
-        for topic in {*alarms.TOPICS.values(), alarms.topic("of_a_later_version")}:
+        for topic in {*TOPICS, topic_of("of_a_later_version")}:
             assert words.step(topic, status)
-            assert place(topic, status).startswith(PREFIX)
+            assert topic_url(topic, status).startswith(PREFIX)
 
 
 def test_the_tabs(client: Any, formed: FakeAgent) -> None:

@@ -1,0 +1,17 @@
+"""Shows the arbiter on the status page."""
+
+from __future__ import annotations
+
+from flask import Blueprint
+
+from ..core.health.status import Status
+from ..core.web.status_parts import add_status_context
+from . import text
+
+
+def register(_blueprint: Blueprint) -> None:
+    add_status_context(_status_context)
+
+
+def _status_context(status: Status) -> dict[str, object]:
+    return {"arbiter": text.describe(status)}

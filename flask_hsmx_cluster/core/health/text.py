@@ -1,0 +1,65 @@
+"""Texts about the status that several features need."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from ...translate import gettext as _
+from ..i18n.formats import format_milliseconds, join_with_and, strip_prefix_length
+from .status import ActiveStatus, FailoverResult, Status
+
+Kind = Literal["ok", "warn", "bad", "info", "plain"]
+#: A symbol for each kind of status, so that colour is never the only cue.
+SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
+
+
+def describe_role(name: str) -> str:
+    """Return the word for a role."""
+    return {
+        "active": _("Active"),
+        "passive": _("Passive"),
+        "standalone": _("Standalone"),
+        "unknown": _("Unreachable"),
+    }.get(name, name)
+
+
+def active_gateway(status: Status) -> ActiveStatus | None:
+    """Return id, name, ``since_s`` and ``why`` of the active gateway; None if none is known to be active."""
+    if "active" in status:
+        return status["active"] or None
+    # The web app was upgraded, and the agent is not restarted yet.
+    for gateway in (status["node"], status["peer"]):
+        if gateway and gateway["role"] == "active":
+            return {"id": gateway["id"], "name": gateway["name"], "since_s": None, "why": ""}
+    return None
+
+
+def describe_link(kind: str) -> str:
+    """Return the label of a link kind."""
+    return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Guest network link")}.get(kind, kind)
+
+
+def describe_path_state(state: str) -> str:
+    """Return the word for a path's state."""
+    return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
+
+
+def describe_failover(result: FailoverResult) -> str:
+    """Return the confirmation of a failover."""
+    return _(
+        "%(name)s is active now. It took %(time)s.", name=result["to"], time=format_milliseconds(result["took_ms"])
+    )
+
+
+def list_virtual_ips(status: Status) -> str:
+    """Return the virtual IPs without prefix length, joined."""
+    return join_with_and([strip_prefix_length(vip["address"]) for vip in status["virtual_ips"]])
+
+
+def describe_unprobed(count: int) -> str:
+    """Return the warning about new addresses that were saved without a conflict probe."""
+    return _(
+        "%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
+        "alarm appears if another device uses one of them.",
+        n=count,
+    )

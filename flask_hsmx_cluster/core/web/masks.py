@@ -1,0 +1,29 @@
+"""Masks remove secrets from the agent's replies, for a user who may only view."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from ...values import Json
+from ..rpc.request import ControlRequest, Reply
+
+_MASKS: defaultdict[str, list[Callable[[Any], Any]]] = defaultdict(list)
+
+
+def add_mask(request_type: type[ControlRequest[Reply]], mask: Callable[[Reply], Reply]) -> None:
+    """Have a function mask each reply to a request. Several features may mask the same reply."""
+    if mask not in _MASKS[request_type.wire_name]:
+        _MASKS[request_type.wire_name].append(mask)
+
+
+def has_mask(verb: str) -> bool:
+    return verb in _MASKS
+
+
+def apply_masks(verb: str, reply: Json) -> Json:
+    """Return a reply without its secrets. If a mask fails, the request fails: nothing is shown unmasked."""
+    for mask in _MASKS.get(verb, ()):
+        reply = mask(reply)
+    return reply

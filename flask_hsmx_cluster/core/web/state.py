@@ -1,0 +1,127 @@
+"""The extension's state for one Flask app, as far as the core knows it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
+
+from flask import current_app, has_request_context
+
+from ... import signals, user
+from ...errors import ConfigError
+from ...event_feed import EventFeed
+from ..rpc.client import ControlClient
+from ..rpc.request import VERBS, ControlRequest, Reply, unchecked_reply
+
+if TYPE_CHECKING:
+    from ...agent.config import AgentConfig
+
+#: The permission that a request needs.
+Action = Literal["view", "administer"]
+#: The host's decision whether the present user may. Only ``True`` lets somebody in.
+Permission = Callable[[Action], bool]
+#: Returns the name of the present request's user; None or empty if there is none.
+UserName = Callable[[], str | None]
+#: Events fetched per request.
+EVENTS_AT_ONCE = 100
+Part = TypeVar("Part")
+#: The key in ``app.extensions``.
+EXTENSION_KEY = "hsmx_cluster"
+
+log = logging.getLogger(__name__)
+
+
+class AppConfig(Protocol):
+    """The configuration that belongs to no feature."""
+
+    @property
+    def state_dir(self) -> Path: ...
+
+    @property
+    def node_name(self) -> str: ...
+
+    def firmware(self) -> str: ...
+
+
+@dataclass(frozen=True)
+class AppState:
+    """The present user, and the connection to the agent.
+
+    :param parts: what the features need of the app. ``init_app`` builds one object of each type.
+    """
+
+    config: AppConfig
+    client: ControlClient
+    permission: Permission | None
+    user: UserName
+    parts: Sequence[object]
+    agent_config: Callable[[], AgentConfig]
+
+    def part(self, part_type: type[Part]) -> Part:
+        """Return a feature's part of the app."""
+        return next(part for part in self.parts if isinstance(part, part_type))
+
+    def user_name(self) -> str:
+        """Return the name of the present user, of a request or of the command line; empty if it is unknown."""
+        if not has_request_context():
+            return user.current()
+        try:
+            name = self.user()
+            return "" if name is None else user.cleaned(str(name))
+        except Exception:  # a failover must not depend on it
+            log.exception("The host's user callable has failed")
+            return ""
+
+    def allows(self, action: Action) -> bool:
+        """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
+        return self.permission is None or self.permission(action) is True
+
+    def send(self, request: ControlRequest[Reply]) -> Reply:
+        """Send a request to the agent in the present user's name, then send its signal."""
+        return unchecked_reply(request, self.call(request.wire_name, **request.to_json()))
+
+    def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
+        """Send a request by its name; see :meth:`send`."""
+        with user.acting(self.user_name() if VERBS[verb].changes else ""):
+            result = self.client.call(verb, **arguments)
+        if VERBS[verb].signal and not arguments.get("dry_run"):
+            signal_name, *names = VERBS[verb].signal
+            signal = getattr(signals, signal_name)
+            app = current_app._get_current_object()  # type: ignore[attr-defined]
+            fields = {**arguments, **result}
+            try:
+                signal.send(app, **{name: fields.get(name) for name in names})
+            except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
+                log.exception("A receiver of the signal %s has failed", signal.name)
+        return result
+
+    @cached_property
+    def event_feed(self) -> EventFeed:
+        return EventFeed(self.client, EVENTS_AT_ONCE)
+
+    def send_events(self, after: int | None) -> int:
+        """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
+        events, cursor = self.event_feed.read(after)
+        app = current_app._get_current_object()  # type: ignore[attr-defined]
+        for event in events:
+            signals.send_event(app, event)
+        return cursor
+
+
+def state() -> AppState:
+    """Return the current app's state.
+
+    :raises ConfigError: there is no current app, or ``init_app`` was not called for it.
+    """
+    if not current_app:
+        raise ConfigError("HSMXCluster needs a Flask app context.", "Use `with app.app_context():`.")
+    app_state = current_app.extensions.get(EXTENSION_KEY)
+    if not isinstance(app_state, AppState):
+        raise ConfigError(
+            f"HSMXCluster is not set up for the app {current_app.name!r}.", "Call cluster.init_app(app) first."
+        )
+    return app_state

@@ -1,0 +1,51 @@
+"""The firewall report of the web app: the agent's report, and findings about the rules that the host declares."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Any
+
+from ..core.web.state import state
+from ..errors import ConfigError
+from .check import check, stated
+from .rules import Peer, Service, Use
+
+log = logging.getLogger(__name__)
+#: Returns the rules of the host's own firewall.
+FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
+
+
+@dataclass(frozen=True)
+class HostFirewall:
+    """``rule_functions`` holds the function that returns the host's firewall rules; at most one."""
+
+    rule_functions: Sequence[FirewallRules]
+
+
+def firewall_report(peers: Sequence[str] = ()) -> dict[str, Any]:
+    """Return the agent's firewall report, with the findings about the host's own rules first.
+
+    :raises ConfigError: the host's function fails, or returns an invalid rule.
+    """
+    report = state().call("firewall", peers=list(peers))
+    services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
+    sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
+    findings = [
+        finding.as_dict()
+        for function in state().part(HostFirewall).rule_functions
+        for finding in check(stated(_host_rules(function)), services, list(sources.values()))
+    ]
+    return {**report, "findings": [*findings, *report["findings"]]}
+
+
+def _host_rules(function: FirewallRules) -> list[Any]:
+    try:
+        return list(function())
+    except Exception as error:
+        log.exception("The rules of the host's firewall cannot be read")
+        raise ConfigError(
+            f"The host's firewall rules cannot be read: {type(error).__name__}.", "See the web app's log."
+        ) from error

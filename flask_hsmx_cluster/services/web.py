@@ -1,0 +1,18 @@
+"""Shows the services on the status page."""
+
+from __future__ import annotations
+
+from flask import Blueprint
+
+from ..core.health.status import Status
+from ..core.web.status_parts import add_status_context, add_status_parts
+from . import text
+
+
+def register(_blueprint: Blueprint) -> None:
+    add_status_context(_status_context)
+    add_status_parts("services", measured=True)
+
+
+def _status_context(status: Status) -> dict[str, object]:
+    return {"services": text.describe(status)}
