@@ -170,7 +170,7 @@ def test_a_poll_without_news_is_empty_and_spares_the_agent(client: Any, formed: 
     formed.calls.clear()
     assert [client.get(f"{PREFIX}/status.json?seen={seen}").status_code for _ in range(5)] == [204] * 5
     assert formed.calls == [("status", {})]
-    assert set(client.get(f"{PREFIX}/status.json?seen={seen}&figures=").json["parts"]) == set(views.FIGURES)
+    assert set(client.get(f"{PREFIX}/status.json?seen={seen}&figures=").json["parts"]) == set(views.MEASURED_PARTS)
 
 
 def test_a_poll_brings_the_news(client: Any, formed: FakeAgent) -> None:
