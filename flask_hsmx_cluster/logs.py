@@ -17,9 +17,12 @@ import time
 from contextlib import suppress
 from traceback import format_exception
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 from .settings.redaction import redacted_output, without_row_values
-from .values import Json
+
+if TYPE_CHECKING:
+    from .core.health.events import EventJson
 
 log = logging.getLogger(__name__)
 #: Environment variable with the level, for processes that the agent starts.
@@ -62,7 +65,7 @@ def plain_line(text: str) -> str:
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text) if _CONTROL.search(text) else text
 
 
-def plain_event(event: Json) -> Json:
+def plain_event(event: EventJson) -> EventJson:
     """Return an event whose texts are each a :func:`plain_line`. Versions 0.1 and 0.2 have stored rows' values."""
     return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(item) for item in event["evidence"]]}
 

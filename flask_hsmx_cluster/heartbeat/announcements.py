@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ..decision.model import NEVER
-from ..linux.frames import FrameRequest, Frames, build_frames
+from ..linux.frame_builder import FrameRequest, Frames, build_frames
 from ..linux.ports import Port, forwards
 from . import topology
 from .topology import Membership

@@ -7,9 +7,10 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from ..core.health.ports import PortJson
 from ..errors import NetworkError
 from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, placed
-from ..linux.frames import FrameRequest
+from ..linux.frame_builder import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
@@ -34,6 +35,25 @@ def ports_now() -> list[Port]:
         return read_ports(requests)
     finally:
         requests.close()
+
+
+def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
+    """Return a port as the control socket carries it, without the ``shared`` addresses."""
+    own = [
+        str(address.interface)
+        for address in port.addresses
+        if str(address.interface.ip) not in shared and not address.interface.is_link_local
+    ]
+    expiring = {str(address.interface) for address in port.addresses if address.valid_s is not None}
+    return {
+        "name": port.name,
+        "mac": port.mac,
+        "carrier": port.carrier,
+        "addresses": own,
+        "leased": [address for address in own if address in expiring],
+        "kind": port.kind,
+        "mtu": port.mtu,
+    }
 
 
 def mac_of(port: Port) -> bytes:

@@ -17,7 +17,6 @@ from functools import partial
 from typing import TypeVar
 
 from ..agent.store.background_writer import StoreWriter
-from ..agent.workers import ReplicatorProcess, ServicesProcess
 from ..alarms import AlarmRegistry
 from ..core.health.ports import PortJson
 from ..core.health.snapshot import Snapshot
@@ -37,7 +36,7 @@ from . import topology
 from .absence import AbsenceTracker
 from .announcements import Announcer, FrameBook, PortFrames
 from .data_freshness import FreshnessTracker
-from .devices import lease_of, look_for, look_for_one, mac_of, ports_now, remove_virtual_devices, virtual_devices
+from .devices import describe_port, lease_of, look_for, look_for_one, mac_of, ports_now, remove_virtual_devices, virtual_devices
 from .reachability import Pinger, Reachability
 from .router_advertiser import advertiser_of
 from .runtime import NodeRuntime, WatchedPort, take_turn, udp_paths
@@ -47,7 +46,7 @@ from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
 from .watchdog import Watchdog
-from .worker_clients import ArbiterClient, DatabaseClient, ServicesClient
+from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerLink
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -80,9 +79,9 @@ class HeartbeatLoop:
         term_memory: TermMemory,
         udp_port: int,
         clock_stepped: Callable[[], None] = lambda: None,
-        link: ReplicatorProcess | None = None,
+        link: DatabaseLink | None = None,
         synchronous: bool = True,
-        services: ServicesProcess | None = None,
+        services: WorkerLink | None = None,
         arbiter: ArbiterClient | None = None,
     ) -> None:
         self.writer = writer
@@ -139,7 +138,7 @@ class HeartbeatLoop:
 
     def ports(self) -> list[PortJson]:
         shared = self.call(self._shared)
-        return [port.as_dict(shared) for port in ports_now() if not is_virtual(port)]
+        return [describe_port(port, shared) for port in ports_now() if not is_virtual(port)]
 
     def peer_macs(self) -> dict[str, str]:
         return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
@@ -341,11 +340,11 @@ class HeartbeatLoop:
             membership,
             self._udp_port,
             self._peer_macs,
-            self._database.shared,
-            self._database.synchronous,
-            self.services.follow,
-            self.services.checks,
-            self._arbiter.use,
+            data=self._database.shared,
+            synchronous=self._database.synchronous,
+            services=self.services.follow,
+            checks=self.services.checks,
+            arbiter=self._arbiter.use,
         )
         by_port = topology.shared_by_port(membership.settings)
         watched = {
@@ -376,30 +375,30 @@ class HeartbeatLoop:
         else:
             core = Core(core_plan, self._start(membership, lease), boot_time_s())
         runtime = self._runtime = NodeRuntime(
-            membership,
-            core,
-            codec,
-            self._requests,
-            self.writer,
-            self._term_memory,
-            lease,
-            udp,
-            ethernet,
-            watched,
-            {name: found[name].index if name in found else 0 for name in names},
-            frozenset(str(address) for address in membership.settings.advanced.references),
-            self._handover_ended,
-            self._database,
-            self.services,
-            Announcer(FrameSender()),
-            self._monitor.hear_additions,
-            tuple(sorted(by_port.keys() - found.keys())),
+            membership=membership,
+            core=core,
+            codec=codec,
+            requests=self._requests,
+            writer=self.writer,
+            term_memory=self._term_memory,
+            lease=lease,
+            udp=udp,
+            ethernet=ethernet,
+            watched=watched,
+            link_index={name: found[name].index if name in found else 0 for name in names},
+            references=frozenset(str(address) for address in membership.settings.advanced.references),
+            on_handover_ended=self._handover_ended,
+            database=self._database,
+            services=self.services,
+            announcer=Announcer(FrameSender()),
+            hear_additions=self._monitor.hear_additions,
+            missing=tuple(sorted(by_port.keys() - found.keys())),
             former=former,
             asking=asking,
             advertiser=advertiser,
             arbiter=self._arbiter,
             eviction=topology.eviction_for(membership),
-            evicted=self._evicted,
+            on_evicted=self._evicted,
         )
         self._monitor.hear_additions(core.role is not Role.ACTIVE)
         for name, index in runtime.link_index.items():

@@ -11,9 +11,10 @@ import random
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv6Address
-from typing import Any, Protocol
+from typing import Protocol
 
 from ..alarms import Alarm
+from ..core.health.status import AdvertisementStatus
 from ..decision.model import NEVER
 from ..linux.ports import Port, forwards
 from ..linux.router_advertisement import (
@@ -213,15 +214,16 @@ class Advertiser:
             port.due = now + random.uniform(MIN_S, MAX_S)
 
     def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
-        for plan, advertisement in ports if self._wire else ():
-            self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)  # type: ignore[union-attr]
+        if self._wire is not None:
+            for plan, advertisement in ports:
+                self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)
 
     def _arm(self) -> None:
         self.due = min((port.due for port in self._ports.values()), default=NEVER)
 
     # -- Status -------------------------------------------------------------------------------------------------
 
-    def as_dicts(self, now: float) -> list[dict[str, Any]]:
+    def as_dicts(self, now: float) -> list[AdvertisementStatus]:
         """Return the form of the control verb ``status``."""
         return [
             {

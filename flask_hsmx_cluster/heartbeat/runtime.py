@@ -95,49 +95,56 @@ def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, 
     return paths, former
 
 
-@dataclass
+@dataclass(kw_only=True)
 class NodeRuntime:
     """The loop's resources for one cluster membership.
 
     :param watched: the ports of the core's plan that this machine has, by name.
     :param link_index: index of every port under a path or an address, by name.
-    :param ended: takes the result of a handover.
     :param hear_additions: switches the kernel's notifications of added addresses on or off.
     :param missing: ports with networks or aliases that this machine does not have.
     :param asking: unwatched ports on which only reference addresses are probed.
-    :param evicted: called, possibly repeatedly, when this gateway has been evicted.
+    :param on_evicted: called, possibly repeatedly, when this gateway has been evicted.
     :param former: paths on the old addresses of changed links; used until the peer is heard on the new ones.
     """
 
     membership: Membership
     core: Core
+
+    # The way to the peer
     codec: Codec
-    requests: RequestSocket
-    writer: StoreWriter
-    term_memory: TermMemory
-    lease: AddressLease
     udp: dict[str, UdpPath]
     ethernet: dict[str, EthernetPath]
+    former: Mapping[str, UdpPath] = field(default_factory=dict)
+    eviction: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
+
+    # Ports and addresses
+    requests: RequestSocket
+    lease: AddressLease
     watched: dict[str, WatchedPort]
     link_index: dict[str, int]
     references: frozenset[str]
-    ended: Callable[[events.HandoverEnded], None]
+    missing: tuple[str, ...] = ()
+    asking: Mapping[str, WatchedPort] = field(default_factory=dict)
+    announcer: Announcer
+    advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
+
+    # Storage and workers
+    writer: StoreWriter
+    term_memory: TermMemory
     database: DatabaseClient
     services: ServicesClient
-    announcer: Announcer
-    hear_additions: Callable[[bool], None]
-    missing: tuple[str, ...] = ()
-    frames: Mapping[str, PortFrames] = field(default_factory=dict)
-    announce_waits: bool = False
-    stale: bool = False
-    former: Mapping[str, UdpPath] = field(default_factory=dict)
-    asking: Mapping[str, WatchedPort] = field(default_factory=dict)
-    advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
     arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
-    eviction: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
-    evicted: Callable[[], None] = lambda: None
+
+    # Callbacks of the loop
+    hear_additions: Callable[[bool], None]
+    on_handover_ended: Callable[[events.HandoverEnded], None]
+    on_evicted: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
+        self.frames: Mapping[str, PortFrames] = {}
+        self.announce_waits = False  #: an announcement waits for frames that are still being built
+        self.stale = False  #: a port has changed, so the membership must be applied again
         self._proof_sent: dict[str, float] = {}
         self._clone_noted = self.clone_at = float("-inf")
         self._clone_answered: dict[str, float] = {}
@@ -224,7 +231,7 @@ class NodeRuntime:
     def _refused(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
         """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
         if self.eviction.heard(data, self.codec.incarnation):
-            self.evicted()
+            self.on_evicted()
         elif answer := self.eviction.answer(data, path, boot_time_s()):
             send(answer)
 
@@ -392,15 +399,15 @@ class NodeRuntime:
                 case events.KeepServices():
                     self.services.go(ACTIVE, self.core.why, self.core.term, released=True)
                 case events.AskArbiter():
-                    asks = self.membership.settings.cluster_id, self.membership.node_id, self.core.plan.timing
-                    if not self.arbiter.ask(effect.turn, *asks):
+                    cluster_id = self.membership.settings.cluster_id
+                    if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
                         self.tell(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
                 case events.LeaveArbiter():
                     self.arbiter.leave()
                 case events.Note():
                     self.writer.record(effect.kind, effect.severity, effect.text, effect.evidence)
                 case events.HandoverEnded():
-                    self.ended(effect)
+                    self.on_handover_ended(effect)
 
     def _send(
         self, kind: MessageType, motive: HandoverReason = HandoverReason.REQUEST, only: tuple[str, ...] = ()

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..alarms import Alarm, AlarmRegistry
+from ..core.health.snapshot import CommitStatus, Snapshot, StaleDataStatus
+from ..core.health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
 from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
@@ -17,6 +19,7 @@ from .proofs import no_peer, pair_proofs
 
 if TYPE_CHECKING:
     from ..core.health.data_freshness import DataFreshness
+    from ..settings.model import VirtualIP
     from .runtime import NodeRuntime
 
 #: Loss above this is an alarm, percent.
@@ -27,6 +30,7 @@ CLONE_SHOWN_S = 600.0
 DEGRADED_ALARM_S = 5.0
 
 NO_CLUSTER = Sentence("This gateway is not in a cluster.")
+ROLE_NAMES: dict[Role, RoleName] = {Role.PASSIVE: "passive", Role.ACTIVE: "active"}
 PHASE_WORDS = {
     Phase.LISTENING: Sentence("This gateway has just started. It does not take over during its start-up delay."),
     Phase.FOLLOWING: Sentence("This gateway is passive and receives heartbeats from the active gateway."),
@@ -280,7 +284,8 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
     since = degraded_since(core)
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
-    being_filled = heard and not runtime.database.follower.get("filled", True)
+    follower = runtime.database.follower
+    being_filled = heard and follower is not None and not follower["filled"]
     if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
         yield Alarm(
             "degraded",
@@ -355,7 +360,7 @@ def snapshot(
     maintenance_left_s: int | None,
     dropped: int,
     known: DataFreshness,
-) -> dict[str, Any]:
+) -> Snapshot:
     """Return the heartbeat's part of the verb ``status``."""
     if runtime is None:
         return {
@@ -390,7 +395,7 @@ def snapshot(
     now = boot_time_s()
     return {
         "node": {
-            "role": core.role.name.lower(),
+            "role": ROLE_NAMES[core.role],
             "since_s": round(now - core.since, 1),
             "why": core.why,
             "term": core.term.counter,
@@ -418,7 +423,7 @@ def snapshot(
     }
 
 
-def _health(causes: frozenset[Cause], core: Core) -> list[dict[str, Any]]:
+def _health(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
     return [
         {
             "key": f"{cause.kind.name.lower()}_{cause.port}",
@@ -429,7 +434,7 @@ def _health(causes: frozenset[Cause], core: Core) -> list[dict[str, Any]]:
     ]
 
 
-def _peer(core: Core, now: float) -> dict[str, Any] | None:
+def _peer(core: Core, now: float) -> PeerStatus | None:
     if not core.plan.peer:
         return None
     beat = core.peer
@@ -437,7 +442,7 @@ def _peer(core: Core, now: float) -> dict[str, Any] | None:
     return {
         "id": core.plan.peer,
         "name": core.plan.peer_name,
-        "role": beat.role.name.lower() if beat and fresh else "unknown",
+        "role": ROLE_NAMES[beat.role] if beat and fresh else "unknown",
         "heard_ms": None if core.peer_at is None else round((now - core.peer_at) * 1000, 1),
         "patience_ms": round(core.stalls.dead_time_s() * 1000),
         "health": _health(beat.causes, core) if beat and fresh else [],
@@ -447,7 +452,7 @@ def _peer(core: Core, now: float) -> dict[str, Any] | None:
     }
 
 
-def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any]:
+def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
     core = runtime.core
     udp = runtime.udp.get(path.path.name)
     state = _state(core, path, now)
@@ -468,7 +473,7 @@ def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any
     }
 
 
-def _virtual_ip(runtime: NodeRuntime, vip: Any, now: float) -> dict[str, Any]:
+def _virtual_ip(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
     core = runtime.core
     held = core.role is Role.ACTIVE and core.renewed_at is not None
     refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
@@ -499,21 +504,19 @@ def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[st
     return reading.value, words[reading.value]
 
 
-def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> dict[str, Any]:
+def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> CommitStatus:
     core = runtime.core
-    seen = runtime.database.follower
     since = degraded_since(core)
-    keys = ("streaming", "caught_up", "filled", "lag_bytes", "kept_bytes", "wal_status", "brake_ms")
     return {
         "synchronous": core.data.synchronous,
         "wants_synchronous": core.plan.synchronous,
         "degraded_since_s": None if since is None else round(now - since, 1),
-        "follower": {key: seen[key] for key in keys} if seen and core.role is Role.ACTIVE else None,
+        "follower": runtime.database.follower if core.role is Role.ACTIVE else None,
         "stale": _stale(core, known, now),
     }
 
 
-def _stale(core: Core, known: DataFreshness, now: float) -> dict[str, Any] | None:
+def _stale(core: Core, known: DataFreshness, now: float) -> StaleDataStatus | None:
     """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
     waits = core.passive.waits_for_data()
     if not waits and not (core.role is Role.ACTIVE and core.behind):
@@ -545,7 +548,7 @@ def _phase_text(core: Core) -> str:
     return PHASE_WORDS[core.phase]
 
 
-def _preference(core: Core) -> dict[str, Any] | None:
+def _preference(core: Core) -> PreferenceStatus | None:
     """Return which gateway is preferred, and when it takes over again; None: none is."""
     preference = core.preference
     plan = core.plan

@@ -4,10 +4,24 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final, Protocol
 
-from ..agent.workers import ArbiterProcess, ReplicatorProcess, ServicesProcess, understood
+from ..core.rpc.request import WorkerRequest
+from ..core.rpc.worker_api import (
+    AcquireGrant,
+    Demote,
+    ExtendWriteLease,
+    FollowerReport,
+    GetCommitMode,
+    Promote,
+    ReleaseGrant,
+    RenewWriteLease,
+    SetStage,
+    SetSynchronous,
+    StageName,
+    StopWrites,
+)
 from ..decision import events
 from ..decision.events import Severity
 from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
@@ -15,6 +29,7 @@ from ..decision.takeover import MAX_YIELD_S
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
+from ..values import Json
 
 log = logging.getLogger(__name__)
 #: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
@@ -25,10 +40,10 @@ TIMEOUT_S = 0.1
 FIRST_COMMIT_TIMEOUT_S = 3.0
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
 #: The stage names of the services worker.
-BEFORE_ACTIVE = "before_active"
-ACTIVE = "after_active"
-BEFORE_PASSIVE = "before_passive"
-PASSIVE = "after_passive"
+BEFORE_ACTIVE: Final = "before_active"
+ACTIVE: Final = "after_active"
+BEFORE_PASSIVE: Final = "before_passive"
+PASSIVE: Final = "after_passive"
 #: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
 KEPT_LONGER_S = 2
 #: Maximum length of the arbiter's error text.
@@ -36,21 +51,47 @@ MAX_TEXT = 400
 WORDS = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
 
 
+class WorkerLink(Protocol):
+    """The fast socket of a ``WorkerProcess``."""
+
+    def fileno(self) -> int | None: ...
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool: ...
+    def receive(self) -> Iterable[Json] | None: ...
+    def distrust(self) -> None: ...
+
+
+class DatabaseLink(WorkerLink, Protocol):
+    @property
+    def shared(self) -> bool:
+        """Whether the database is shared. It may be prepared after the worker's start."""
+
+
+def _receive_events(link: WorkerLink | None, parse: Callable[[Json], list[events.Event]]) -> list[events.Event] | None:
+    """Return a worker's messages as events; None if it has gone or sent a malformed one."""
+    if link is None or (messages := link.receive()) is None:
+        return None
+    try:
+        return [event for message in messages for event in parse(message)]
+    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+        link.distrust()  # the loop keeps the addresses, so it must not crash
+        return None
+
+
 class DatabaseClient:
-    """A non-blocking client of its worker.
+    """A non-blocking client of the database worker.
 
     :param link: the replicator; without one, or while it shares nothing, the database is not shared.
     :param synchronous: commits are to wait for the peer.
     """
 
-    def __init__(self, link: ReplicatorProcess | None, synchronous: bool = True) -> None:
+    def __init__(self, link: DatabaseLink | None, synchronous: bool = True) -> None:
         self._link = link
         self.synchronous = synchronous
         self._term = Term(0, "")  #: the last term that requested the write lease
         self._granted = Term(0, "")  #: the last term reported to the core as writable
         self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
-        self.follower: dict[str, Any] = {}
+        self.follower: FollowerReport | None = None
         self._filling_until = 0.0
         self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
 
@@ -65,49 +106,51 @@ class DatabaseClient:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
         self._term = term
         self._mode_known = False
-        sent = self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
-        self._send("is_synchronous", term=term.counter)
+        sent = self._post(Promote(term=term.counter, until_s=_write_lease_end(lease_s)))
+        self._post(GetCommitMode(term=term.counter))
         return sent
 
     def renew(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease with the address lease. A missing one is granted again."""
         self._term = term
-        sent = self._send("renew", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        sent = self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
         if not self._mode_known:  # else commits could wait for a dead peer, and the core would never end that
-            self._send("is_synchronous", term=term.counter)
+            self._post(GetCommitMode(term=term.counter))
         return sent
 
     def keep(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease over a restart of this agent; a missing one is not granted."""
-        return self._send("keep", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        return self._post(ExtendWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
 
     def give_up(self, bulk: bool) -> bool:
         """Ask to refuse writes and to wait until the peer has the last one; with ``bulk``, of the bulk tables too."""
         self._granted = Term(0, "")
-        options = {"bulk": True} if bulk else {}  # after a downgrade, the replicator refuses that argument
-        return self._send("yield", patience_s=TIMEOUT_S, within_s=MAX_YIELD_S, **options)
+        if bulk:
+            return self._post(StopWrites(patience_s=TIMEOUT_S, within_s=MAX_YIELD_S, bulk=True))
+        # After a downgrade, the worker refuses the argument ``bulk``.
+        return self._post(StopWrites(patience_s=TIMEOUT_S, within_s=MAX_YIELD_S))
 
     def demote(self) -> bool:
         """Ask to make the database read-only."""
-        self.follower = {}
+        self.follower = None
         self._granted = Term(0, "")
-        return self._send("demote")
+        return self._post(Demote())
 
     def set_synchronous(self, on: bool) -> bool:
         """Ask to let commits wait for the peer, or no longer."""
-        return self._send("set_synchronous", on=on)
+        return self._post(SetSynchronous(on=on))
 
     def receive(self) -> list[events.Event] | None:
         """Return the answers as events; None when the replicator has gone."""
-        received = understood(self._link, self._events)
+        received = _receive_events(self._link, self._events)
         if received is None:
             self._mode_known = False  # the next replicator keeps the mode that it finds
         return received
 
-    def _send(self, verb: str, **arguments: Any) -> bool:
-        return self._link is not None and self._link.send_by_name(verb, **arguments)
+    def _post(self, request: WorkerRequest[Any]) -> bool:
+        return self._link is not None and self._link.post(request)
 
-    def _events(self, message: dict[str, Any]) -> list[events.Event]:
+    def _events(self, message: Json) -> list[events.Event]:
         if message.get("event") == "follower":
             self._store_follower(message)
             return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
@@ -115,7 +158,8 @@ class DatabaseClient:
             waited = message["waited"] is True
             if waited and self._filling_until:
                 self._filling_until = 0.0
-                self.follower = self.follower and {**self.follower, "filled": True}
+                if self.follower is not None:
+                    self.follower = {**self.follower, "filled": True}
             return [events.CommitSeen(waited)] if self._granted == self._term else []
         ok = bool(message["ok"])
         result = message.get("result") or {}
@@ -129,10 +173,10 @@ class DatabaseClient:
                 return [events.DataPromoted(self._term, ok, text)]
             case "is_synchronous" if ok and self._granted == self._term:
                 self._mode_known = True
-                return _synchronous(result)
+                return _commit_mode_events(result)
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
                 self._granted = self._term  # includes a lease kept over a restart
-                return [events.DataPromoted(self._term, True), *_synchronous(result)]
+                return [events.DataPromoted(self._term, True), *_commit_mode_events(result)]
             case "keep":
                 return [events.DataKept(ok and bool(result["kept"]))]
             case "yield":
@@ -144,11 +188,20 @@ class DatabaseClient:
                 return [events.SynchronousSet(bool(result["on"]) if ok else None)]
         return []
 
-    def _store_follower(self, report: dict[str, Any]) -> None:
+    def _store_follower(self, message: Json) -> None:
         now = boot_time_s()
-        if self.synchronous and not report.get("filled", True):
+        filled = message.get("filled", True)
+        if self.synchronous and not filled:
             self._filling_until = now + FIRST_COMMIT_TIMEOUT_S
-        self.follower = {**report, "filled": False} if now < self._filling_until else report
+        self.follower = FollowerReport(
+            streaming=message["streaming"],
+            caught_up=message["caught_up"],
+            filled=filled and now >= self._filling_until,
+            lag_bytes=message.get("lag_bytes", 0),
+            kept_bytes=message.get("kept_bytes", 0),
+            wal_status=message.get("wal_status", ""),
+            brake_ms=message.get("brake_ms", 0),
+        )
 
     def _log_result(self, verb: str, problem: str) -> None:
         """Log failures and recoveries. Alarms are raised elsewhere."""
@@ -161,21 +214,25 @@ class DatabaseClient:
             self._trouble[verb].over()
 
 
-def _synchronous(result: dict[str, Any]) -> list[events.Event]:
+def _write_lease_end(lease_s: float) -> float:
+    return boot_time_s() + lease_s - ENDS_EARLIER_S
+
+
+def _commit_mode_events(result: Json) -> list[events.Event]:
     return [events.SynchronousSet(bool(result["synchronous"]))] if "synchronous" in result else []
 
 
 class ServicesClient:
-    """A non-blocking client of its worker.
+    """A non-blocking client of the services worker.
 
     :param link: the process; without one nothing follows the role.
     :param record: writes to the event log.
     """
 
-    def __init__(self, link: ServicesProcess | None, record: Record) -> None:
+    def __init__(self, link: WorkerLink | None, record: Record) -> None:
         self._link = link
         self._record = record
-        self._stage = PASSIVE
+        self._stage: StageName = PASSIVE
         self._turn = 0
         self._reason = ""
         self._released = False
@@ -190,14 +247,14 @@ class ServicesClient:
     def fileno(self) -> int | None:
         return self._link.fileno() if self._link else None
 
-    def go(self, stage: str, reason: str, term: Term, released: bool = False) -> bool:
+    def go(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
         """Send a new stage; False if no answer is to be waited for.
 
         :param reason: why the role changes, in words.
         :param released: the peer's active-only services have certainly stopped.
         """
         self._stage = stage
-        self._turn = self._turn + 1
+        self._turn += 1
         self._reason = reason
         self._term = term
         self._released = released
@@ -212,20 +269,15 @@ class ServicesClient:
 
     def receive(self) -> list[events.Event] | None:
         """Return the answers as events; None when the process has gone."""
-        return understood(self._link, self._events)
+        return _receive_events(self._link, self._events)
 
     def _send_stage(self, at: float) -> bool:
-        return self._link is not None and self._link.send_by_name(
-            "stage",
-            at,
-            stage=self._stage,
-            turn=self._turn,
-            reason=self._reason,
-            term=self._term.counter,
-            released=self._released,
-        )
+        if self._link is None:
+            return False
+        request = SetStage(stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter, released=self._released)
+        return self._link.post(request, at)
 
-    def _events(self, message: dict[str, Any]) -> list[events.Event]:
+    def _events(self, message: Json) -> list[events.Event]:
         if message["event"] == "failed":
             text, remedy = (str(message["error"][key]) for key in ("message", "remedy"))
             self._record("service_failed", "warning", text, (remedy,) if remedy else ())
@@ -241,7 +293,7 @@ class ArbiterClient:
     :param required: prefer an outage to two active gateways.
     """
 
-    def __init__(self, link: ArbiterProcess | None, required: bool = False) -> None:
+    def __init__(self, link: WorkerLink | None, required: bool = False) -> None:
         self.link = link
         self.use = ArbiterUse.NONE if link is None else ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
         self.answers: bool | None = None  #: whether it answered last; None: not known yet
@@ -255,16 +307,16 @@ class ArbiterClient:
         """Ask whether a gateway may serve; False if that cannot even be sent."""
         ttl_s = math.ceil(timing.give_up_s) + KEPT_LONGER_S
         key = f"/hsmx-cluster/{cluster}/active"
-        return self.link is not None and self.link.send_by_name("ask", turn=turn, key=key, owner=node, ttl_s=ttl_s)
+        return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
 
     def leave(self) -> None:
         """Return the grant. If the message is lost, the grant expires."""
         if self.link is not None:
-            self.link.send_by_name("leave")
+            self.link.post(ReleaseGrant())
 
     def receive(self) -> list[events.Event] | None:
         """Return the answers as events; None when the process has gone."""
-        found = understood(self.link, self._events)
+        found = _receive_events(self.link, self._events)
         if found is None:
             self.seen(None, Sentence("the arbiter client is restarting"))
         return found
@@ -276,7 +328,7 @@ class ArbiterClient:
         self.answers = answers
         self.text = text
 
-    def _events(self, message: dict[str, Any]) -> list[events.Event]:
+    def _events(self, message: Json) -> list[events.Event]:
         if message["event"] == "seen":
             self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
             return []

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_interface
 from pathlib import Path
-from typing import Any
 
 from ..errors import NetworkError, cause_of
 from ..sentence import Sentence, printable_only
@@ -56,27 +55,6 @@ class Port:
     def own_networks(self) -> frozenset[IPv4Network | IPv6Network]:
         """The networks of its permanent addresses."""
         return frozenset(held.interface.network for held in self.addresses if held.valid_s is None)
-
-    def as_dict(self, shared: frozenset[str] = frozenset()) -> dict[str, Any]:
-        """Serialise for the control verb ``ports``, omitting ``shared`` addresses.
-
-        ``leased`` lists the addresses that come from DHCP or SLAAC and may expire.
-        """
-        own = [
-            str(held.interface)
-            for held in self.addresses
-            if str(held.interface.ip) not in shared and not held.interface.is_link_local
-        ]
-        ends = {str(held.interface) for held in self.addresses if held.valid_s is not None}
-        return {
-            "name": self.name,
-            "mac": self.mac,
-            "carrier": self.carrier,
-            "addresses": own,
-            "leased": [address for address in own if address in ends],
-            "kind": self.kind,
-            "mtu": self.mtu,
-        }
 
 
 def read_ports(requests: RequestSocket) -> list[Port]:

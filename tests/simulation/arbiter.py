@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.arbiter.etcd import STEP_S
 from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
 from flask_hsmx_cluster.heartbeat.worker_clients import WORDS, ArbiterClient
@@ -36,13 +37,13 @@ class Link:
     def fileno(self) -> None:
         return None
 
-    def send(self, verb: str, **arguments: Any) -> bool:
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
         if self.machine.trap is not None:
             self.machine.trap()
         if not self.runs:
             return False
-        self.world.questions += verb == "ask"
-        self._waiting.append((verb, arguments))
+        self.world.questions += request.wire_name == "ask"
+        self._waiting.append((request.wire_name, request.to_json()))
         self._next()
         return True
 

@@ -9,6 +9,8 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Role
 
 if TYPE_CHECKING:
+    from flask_hsmx_cluster.core.rpc.request import WorkerRequest
+
     from .machine import Machine
     from .world import World
 
@@ -68,8 +70,10 @@ class Database:
         self.inbox = []
         return found
 
-    def send(self, verb: str, **arguments: Any) -> bool:
-        """Take a wish of the agent's and answer it later."""
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        """Take a request of the agent, and answer it later."""
+        verb = request.wire_name
+        arguments = request.to_json()
         machine = self.machine
         if machine.trap is not None:
             machine.trap()

@@ -17,45 +17,56 @@ if TYPE_CHECKING:
     from .machine import Machine
 
 
+class TermCounter:
+    """The part of the node store that remembers terms."""
+
+    def __init__(self, store: NodeStore) -> None:
+        self._store = store
+
+    def reserve(self, counter: int) -> None:
+        self._store.require_space()
+        self._store.reserved = max(self._store.reserved, counter)
+
+    def highest_reserved(self) -> int:
+        return self._store.reserved
+
+
 @dataclass
 class NodeStore:
-    """What survives. Each method is one write that is on disk when it returns; see ``agent/store/store.py``."""
+    """The state that survives a reboot. Each method is one write that is on disk when it returns."""
 
     reserved: int = 0
     known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
     full: bool = False  #: nothing can be written
 
-    def _write(self) -> None:
+    def require_space(self) -> None:
         if self.full:
             raise ClusterError("The node store cannot be written: disk full")
 
-    def reserve_term(self, counter: int) -> None:
-        self._write()
-        self.reserved = max(self.reserved, counter)
-
-    def reserved_term(self) -> int:
-        return self.reserved
+    @property
+    def terms(self) -> TermCounter:
+        return TermCounter(self)
 
     def standing(self) -> DataFreshness:
         return self.known
 
     def remember_standing(self, standing: DataFreshness) -> None:
-        self._write()
+        self.require_space()
         self.known = copy.copy(standing)
 
     def peer_macs(self) -> dict[str, str]:
         return dict(self.macs)
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
-        self._write()
+        self.require_space()
         self.macs = dict(macs)
 
     def count_takeover(self) -> None:
-        self._write()
+        self.require_space()
 
     def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:
-        self._write()
+        self.require_space()
 
 
 class SimulatedWriter:

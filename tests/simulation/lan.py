@@ -6,7 +6,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.heartbeat.announcements import PortFrames
-from flask_hsmx_cluster.linux.frames import Frames
+from flask_hsmx_cluster.linux.frame_builder import Frames
 from flask_hsmx_cluster.linux.packet_socket import _FILTER, AddressClaim, Frame, HeartbeatFrame, OtherFrame, parse
 
 from .kernel import SERVICE_TAG, received, tagged

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
+from flask_hsmx_cluster.core.rpc.worker_api import SetStage
 from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
 
 if TYPE_CHECKING:
@@ -32,8 +34,12 @@ class Followers:
     def fileno(self) -> None:
         return None
 
-    def send(self, _verb: str, at: float, stage: str, turn: int, **_more: Any) -> bool:
-        """Take the stage that the agent says, which is also a sign of its life."""
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        """Take the stage that the agent sends. It also feeds the watchdog."""
+        assert isinstance(request, SetStage)
+        assert at is not None
+        stage = request.stage
+        turn = request.turn
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
@@ -61,7 +67,7 @@ class Followers:
     def end(self) -> None:
         """The process ends with its agent."""
         self._turn = 0
-        self._stage = ""
+        self._stage: str = ""
         self.inbox = []
         self._switch(False)
 

@@ -22,6 +22,7 @@ from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.renewal.guide import Before, Guide
+from flask_hsmx_cluster.renewal.store import RenewalStore
 from flask_hsmx_cluster.settings.revisions import RevisionState, draft
 
 from .surface import KEY, OWN, PEER, WHEN, examples
@@ -45,11 +46,11 @@ def fill(store: NodeStore) -> None:
     store.set_peer(PeerInfo(PEER, "gateway-b", "5.2.03", "0.1.0", 5, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"h" * 32, 1234.5, PEER))
-    store.reserve_term(12)
+    store.terms.reserve(12)
     store.remember_standing(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))
     before = Before(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
-    store.set_guide(Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN))
+    RenewalStore(store.file).save(Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN))
     with mock.patch.object(store_store, "wall_time", lambda: WHEN):
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
 
@@ -64,10 +65,10 @@ def contents(store: NodeStore) -> dict[str, Any]:
         "peer": store.peer(),
         "macs": store.peer_macs(),
         "pairing": store.pairing(),
-        "term": store.reserved_term(),
+        "term": store.terms.highest_reserved(),
         "standing": store.standing(),
         "maintenance": store.maintenance_until(),
-        "guide": store.guide(),
+        "guide": RenewalStore(store.file).load(),
         "events": store.events(),
         "same machine": store.identify(MACHINE, MACS),
     }

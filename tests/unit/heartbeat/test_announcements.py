@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.decision.model import NEVER
 from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.heartbeat.announcements import AGAIN_S, AT_ONCE, FULL_S, Announcer, PortFrames
-from flask_hsmx_cluster.linux.frames import FrameRequest, Frames, build_frames
+from flask_hsmx_cluster.linux.frame_builder import FrameRequest, Frames, build_frames
 
 MAC = "02:00:00:00:00:01"
 ASKER = "02:00:00:00:00:02"

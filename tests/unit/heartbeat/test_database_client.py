@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Term
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient
@@ -22,8 +22,14 @@ class Link:
         self.answers: list[dict[str, Any]] = []
         self.sent: list[str] = []
 
-    def send(self, verb: str, **arguments: Any) -> bool:
-        self.sent.append(verb)
+    def fileno(self) -> None:
+        return None
+
+    def distrust(self) -> None:
+        raise AssertionError("the client cannot read a message")
+
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        self.sent.append(request.wire_name)
         return True
 
     def receive(self) -> list[dict[str, Any]]:
@@ -38,7 +44,7 @@ class Link:
 
 def hand() -> tuple[DatabaseClient, Link]:
     link = Link()
-    return DatabaseClient(cast(ReplicatorProcess, link)), link
+    return DatabaseClient(link), link
 
 
 def test_an_answer_is_of_the_term_that_asked() -> None:
@@ -106,6 +112,7 @@ def test_an_initial_copy_ends_with_the_first_synchronous_commit() -> None:
         {"event": "follower", "streaming": filled, "caught_up": filled, "filled": filled} for filled in (False, True)
     ]
     database.receive()
+    assert database.follower is not None
     assert not database.follower["filled"]
     link.answers.append({"event": "commit", "waited": True})
     database.receive()

@@ -150,11 +150,12 @@ def test_a_full_disk_keeps_no_gateway_out_of_its_cluster() -> None:
     class FullDisk:
         def __init__(self) -> None:
             self.events: list[str] = []
+            self.terms = self
 
-        def reserved_term(self) -> int:
+        def highest_reserved(self) -> int:
             return 40
 
-        def reserve_term(self, counter: int) -> None:
+        def reserve(self, counter: int) -> None:
             raise StoreError("The node store cannot be written: disk full")
 
         def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S, NodeRuntime,
 from flask_hsmx_cluster.heartbeat.topology import UdpPlan
 from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
-from flask_hsmx_cluster.linux.frames import Frames
+from flask_hsmx_cluster.linux.frame_builder import Frames
 from flask_hsmx_cluster.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 from flask_hsmx_cluster.linux.packet_socket import AddressClaim
 from flask_hsmx_cluster.linux.ports import HeldAddress, Port
@@ -84,23 +84,23 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
     )
     lan = WatchedPort("lan0", 2, MAC, anything, frozenset({"10.0.0.100"}))
     return NodeRuntime(
-        anything,
-        core,
-        anything,
-        anything,
-        anything,
-        anything,
-        anything,
-        {},
-        {},
-        {"lan0": lan},
-        {"lan0": 2},
-        references,
-        lambda result: None,
-        DatabaseClient(None),
-        ServicesClient(None, anything.record),
-        Announcer(anything),
-        lambda on: None,
+        membership=anything,
+        core=core,
+        codec=anything,
+        requests=anything,
+        writer=anything,
+        term_memory=anything,
+        lease=anything,
+        udp={},
+        ethernet={},
+        watched={"lan0": lan},
+        link_index={"lan0": 2},
+        references=references,
+        on_handover_ended=lambda result: None,
+        database=DatabaseClient(None),
+        services=ServicesClient(None, anything.record),
+        announcer=Announcer(anything),
+        hear_additions=lambda on: None,
     )
 
 

@@ -20,7 +20,6 @@ from flask_hsmx_cluster.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
 FOLLOWER = {
-    "event": "follower",
     "streaming": True,
     "caught_up": True,
     "filled": True,
@@ -104,6 +103,7 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
 def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
     core = writing_core()
     runtime = runtime_of(core)
+    assert runtime.database.follower is not None
     runtime.database.follower["filled"] = False
     core.peer_at = NOW + 59
     assert data_alarms(runtime, NOW + 60) == {}
