@@ -15,8 +15,8 @@ from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
 from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
-from ..networks.rules import router_of
 from ..sentence import Sentence
+from ..settings.model import router_of
 from . import topology
 from .announcements import FrameBook
 from .topology import Membership

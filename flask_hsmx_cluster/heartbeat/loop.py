@@ -36,7 +36,16 @@ from . import topology
 from .absence import AbsenceTracker
 from .announcements import Announcer, FrameBook, PortFrames
 from .data_freshness import FreshnessTracker
-from .devices import describe_port, lease_of, look_for, look_for_one, mac_of, ports_now, remove_virtual_devices, virtual_devices
+from .devices import (
+    describe_port,
+    lease_of,
+    look_for,
+    look_for_one,
+    mac_of,
+    ports_now,
+    remove_virtual_devices,
+    virtual_devices,
+)
 from .reachability import Pinger, Reachability
 from .router_advertiser import advertiser_of
 from .runtime import NodeRuntime, WatchedPort, take_turn, udp_paths

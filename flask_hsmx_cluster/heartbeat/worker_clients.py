@@ -274,7 +274,9 @@ class ServicesClient:
     def _send_stage(self, at: float) -> bool:
         if self._link is None:
             return False
-        request = SetStage(stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter, released=self._released)
+        request = SetStage(
+            stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter, released=self._released
+        )
         return self._link.post(request, at)
 
     def _events(self, message: Json) -> list[events.Event]:

@@ -117,5 +117,3 @@ def _end(process: subprocess.Popen[str]) -> None:
 
 
 _SCAPY = _Scapy()
-
-

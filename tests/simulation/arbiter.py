@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.arbiter.etcd import STEP_S
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
 from flask_hsmx_cluster.heartbeat.worker_clients import WORDS, ArbiterClient
 

@@ -232,7 +232,7 @@ class Machine:
             codec=codec,
             link_index={"lan0": DEVICE},
             references=frozenset({REFERENCE} if world.references else ()),
-            ended=self.handovers.append,
+            on_handover_ended=self.handovers.append,
             hear_additions=lambda _on: None,
             **anything,
         )

@@ -50,7 +50,9 @@ def fill(store: NodeStore) -> None:
     store.remember_standing(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))
     before = Before(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
-    RenewalStore(store.file).save(Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN))
+    RenewalStore(store.file).save(
+        Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN)
+    )
     with mock.patch.object(store_store, "wall_time", lambda: WHEN):
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
 

@@ -227,7 +227,7 @@ def test_terms_never_go_back(store: NodeStore, path: Path) -> None:
     assert store.terms.highest_reserved() == 7
     store.close()
     again = NodeStore(path)
-    assert again.reserved_term() == 7
+    assert again.terms.highest_reserved() == 7
     again.close()
 
 

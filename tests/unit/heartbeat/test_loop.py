@@ -116,7 +116,7 @@ def test_a_failed_failover_says_whether_the_addresses_were_released(
     failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
     loop._runtime = SimpleNamespace(core=core, tell=lambda _: loop._handover_ended(failed))  # type: ignore[assignment]
     with pytest.raises(RequestRefused) as refusal:
-        loop.request("failover")
+        loop.fail_over(force=False)
     assert remedy in refusal.value.remedy
 
 
