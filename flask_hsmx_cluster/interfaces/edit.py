@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 
+from ..core.health.ports import PortJson
 from ..errors import ClusterError, RequestRefused
 from ..sentence import printable_only
 from ..settings import fields
-from ..settings.addressing import PORT_NAME, Port
+from ..settings.addressing import PORT_NAME
 from ..translate import gettext as _
 from ..translate import ngettext
 from ..values import Json
@@ -70,7 +71,7 @@ class ReadBack:
     text: str
 
 
-def static(port: Port) -> tuple[str, ...]:
+def static(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses, without malformed ones and those from DHCP or a router."""
     leased = set(port.get("leased", ()))
     found = []
@@ -83,7 +84,7 @@ def static(port: Port) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _enterable(port: Port) -> tuple[str, ...]:
+def _enterable(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
     found = static(port)
     return found if len(found) <= config.MAX_ADDRESSES else ()
@@ -106,10 +107,10 @@ def cables(settings: Json, node_id: str) -> list[str]:
     ]
 
 
-def rows(settings: Json, node_id: str, ports: Iterable[Port]) -> list[Row]:
+def rows(settings: Json, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
     """Return a row for each port that has a static address on this gateway or an entry in the settings."""
     entries: dict[str, Json] = {item["port"]: item for item in settings.get(config.KEY, [])}
-    present = {str(port["name"]): _enterable(port) for port in ports if port.get("kind") not in _DIALLED}
+    present = {port["name"]: _enterable(port) for port in ports if port.get("kind") not in _DIALLED}
     links = cables(settings, node_id)
     names = [name for name, own in present.items() if (own or name in entries) and name not in links]
     found = []
@@ -121,23 +122,23 @@ def rows(settings: Json, node_id: str, ports: Iterable[Port]) -> list[Row]:
     return found
 
 
-def leased_ports(ports: Iterable[Port]) -> list[str]:
+def leased_ports(ports: Iterable[PortJson]) -> list[str]:
     """Return the ports whose addresses come from DHCP or a router: there is nothing to enter."""
-    return [str(port["name"]) for port in ports if port.get("leased") and not static(port)]
+    return [port["name"] for port in ports if port.get("leased") and not static(port)]
 
 
-def crowded_ports(ports: Iterable[Port]) -> list[str]:
+def crowded_ports(ports: Iterable[PortJson]) -> list[str]:
     """Return the ports with more addresses than the settings can hold. The cluster does not manage them."""
-    return [str(port["name"]) for port in ports if static(port) and not _enterable(port)]
+    return [port["name"] for port in ports if static(port) and not _enterable(port)]
 
 
-def entries(settings: Json, node_id: str, peer_id: str, typed: Iterable[Row], ports: Iterable[Port]) -> list[Json]:
+def entries(settings: Json, node_id: str, peer_id: str, typed: Iterable[Row], ports: Iterable[PortJson]) -> list[Json]:
     """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
 
     An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
     each gateway's own network settings keep managing the port.
     """
-    present = {str(port["name"]): _enterable(port) for port in ports}
+    present = {port["name"]: _enterable(port) for port in ports}
     before = {item["port"]: item for item in settings.get(config.KEY, [])}
     found = dict(before)
     for row in typed:
@@ -166,15 +167,15 @@ def with_addresses(settings: Json, port: str, by_node: Mapping[str, Sequence[str
     return {**settings, config.KEY: sorted(rest, key=lambda item: str(item["port"]))}
 
 
-def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[Port]) -> Fetched:
+def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> Fetched:
     """Match the other gateway's ports with those of the section, by identical names only.
 
     :param names: of the section's rows.
     :param ports: the peer's ports.
     """
-    theirs: dict[str, list[Port]] = {}
+    theirs: dict[str, list[PortJson]] = {}
     for port in ports:
-        theirs.setdefault(str(port["name"]), []).append(port)
+        theirs.setdefault(port["name"], []).append(port)
     links = cables(settings, peer_id)
     found: dict[str, tuple[str, ...]] = {}
     unmatched = []
@@ -196,7 +197,7 @@ def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[
     return Fetched(found, tuple(shown))
 
 
-def _why_not(name: str, same: Sequence[Port], links: Sequence[str]) -> str:
+def _why_not(name: str, same: Sequence[PortJson], links: Sequence[str]) -> str:
     if not same:
         return _("%(port)s is only on this gateway.", port=name)
     if len(same) > 1:
@@ -226,7 +227,9 @@ def _only_there(name: str) -> str:
     )
 
 
-def read_back(settings: Json, node_id: str, ports: Sequence[Port], peer_ports: Sequence[Port] | None) -> list[ReadBack]:
+def read_back(
+    settings: Json, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
+) -> list[ReadBack]:
     """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's; None: it has not answered.
@@ -241,7 +244,7 @@ def read_back(settings: Json, node_id: str, ports: Sequence[Port], peer_ports: S
     return found
 
 
-def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[Port] | None) -> ReadBack:
+def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None) -> ReadBack:
     if ports is None:
         return ReadBack(port, gateway, wanted, None, False, _("did not answer"))
     same = next((candidate for candidate in ports if candidate["name"] == port), None)
@@ -258,7 +261,7 @@ def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[
     return ReadBack(port, gateway, wanted, present, not missing and not besides, "; ".join(words))
 
 
-def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[Port] | None, ClusterError | None]:
+def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[PortJson] | None, ClusterError | None]:
     """Return the peer's ports, or the error if it does not answer. ``call`` calls the agent."""
     try:
         return call("peer_ports")["ports"], None
@@ -267,7 +270,7 @@ def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[Port] | None, Clus
 
 
 def report(
-    held: Json, ports: Sequence[Port], peer_ports: Sequence[Port] | None, unanswered: ClusterError | None = None
+    held: Json, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None, unanswered: ClusterError | None = None
 ) -> Json:
     """Return the section as JSON: its rows, the current addresses, and those that fetching would fill in.
 

@@ -32,12 +32,11 @@ class InterfaceManager(Manager):
 
     def watch(self) -> str:
         """Update the alarms, and describe the other programs."""
-        if (revision_state := self._cluster.revision_state()) is None:
+        if (settings := self._cluster.settings()) is None:
             self._alarms = []
             return "not in a cluster"
-        settings = revision_state.applied.settings
         managers = managers_of(settings)
-        found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found]
+        findings = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
+        self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
         self.update_alarms()
         return "; ".join(map(in_words, managers)) or "nothing else configures the network"

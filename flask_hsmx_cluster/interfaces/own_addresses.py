@@ -23,18 +23,16 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Interface, ip_interface
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
-from ..errors import ClusterError, ConfigError, Finding, NetworkError, cause_of
+from ..errors import ClusterError, ConfigError, NetworkError, cause_of
 from ..linux import file_io
 from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
 from ..linux.ports import Port, read_ports, write_sysctl
 from ..linux.virtual_mac import is_virtual
 from ..sentence import Sentence
-from ..settings.addressing import address_fault, own_addresses
-from ..settings.model import Settings
+from ..settings.addressing import address_fault
 from ..values import Interface
-from .config import stated
 
 _GONE = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 log = logging.getLogger(__name__)
@@ -333,89 +331,6 @@ class OwnAddresses:
         self._statement = statement
 
 
-def check_new(
-    settings: Settings,
-    present: Settings,
-    there: Settings,
-    ports: Mapping[str, Sequence[Mapping[str, Any]]],
-    probe: Probe,
-) -> Iterator[Finding]:
-    """Check that the gateways' new addresses are not in use.
-
-    :param present: the settings in force here; ``there``: those that the other gateway is known to have.
-    :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
-    :param probe: asks the wire on this gateway's ports.
-    """
-    held = {
-        str(address.ip): (node.node_id, port)
-        for node in settings.nodes
-        if node.node_id not in ports
-        for port, addresses in stated(there.interfaces, node.node_id).items()
-        for address in addresses
-    }
-    held |= {
-        str(address.ip): (node, str(port["name"]))
-        for node, node_ports in ports.items()
-        for port in node_ports
-        for address in own_addresses(port)
-    }
-    macs = {str(port["mac"]) for node_ports in ports.values() for port in node_ports}
-    names = {node.node_id: node.name for node in settings.nodes}
-    left = MAX_PROBED
-    for interface in settings.interfaces:
-        for node, addresses in interface.addresses.items():
-            former = stated(present.interfaces, node).get(interface.port, ())
-            for ip in (str(address.ip) for address in addresses if address not in former):
-                where = f"interfaces.{interface.port}.{node}"
-                owner, port = held.get(ip, (node, interface.port))
-                if owner != node and owner not in ports:
-                    yield Finding(
-                        "address_in_use",
-                        Sentence(
-                            "%(names)s is not reachable and may still have %(ip)s on %(port)s.",
-                            names=names[owner],
-                            ip=ip,
-                            port=port,
-                        ),
-                        Sentence("Wait until that gateway is reachable and has another address."),
-                        where,
-                    )
-                elif owner != node:
-                    yield Finding(
-                        "address_in_use",
-                        Sentence(
-                            "%(names)s still has %(ip)s on %(port)s.",
-                            names=names.get(owner, Sentence("The other gateway")),
-                            ip=ip,
-                            port=port,
-                        ),
-                        Sentence("Give that gateway another address first, save, and then enter this one."),
-                        where,
-                    )
-                elif ip not in held and left > 0:
-                    left -= 1
-                    strangers = [mac for mac in _asked(probe, interface.port, ip) if mac not in macs]
-                    if strangers:
-                        yield Finding(
-                            "address_in_use",
-                            Sentence(
-                                "Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
-                                strangers=", ".join(strangers[:3]),
-                                ip=ip,
-                                port=interface.port,
-                            ),
-                            Sentence("Choose an unused address, or remove it from that machine."),
-                            where,
-                        )
-
-
-def _asked(probe: Probe, port: str, address: str) -> list[str]:
-    try:
-        return probe(port, address, PROBE_TIMEOUT_S)
-    except NetworkError:  # a port without a cable, or one that only the other gateway has
-        return []
-
-
 def _missing(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to add. Missing ports are skipped: they may appear later."""
     return [
@@ -462,7 +377,7 @@ def _addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface, ...]
 def _write(path: Path, statement: WantedAddresses) -> None:
     """Write the statement atomically, readable by the group of the control socket."""
 
-    def plain(addresses: Addresses) -> dict[str, Any]:
+    def plain(addresses: Addresses) -> dict[str, list[str]]:
         return {port: list(map(str, of_port)) for port, of_port in addresses.items()}
 
     data = {"in_cluster": statement.in_cluster, "ports": plain(statement.ports), "replaced": plain(statement.replaced)}

@@ -5,39 +5,31 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from ..core.health.ports import PortJson
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import (
-    LINK_NAMES,
-    NO_MEMBER,
-    PORT_NAME,
-    NetworkIndex,
-    Port,
-    address_fault,
-    bad_address,
-    own_addresses,
-)
+from ..settings.addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, NetworkIndex, address_fault, bad_address
 from ..settings.model import Settings
+from ..settings.ports import KnownPorts, own_addresses
 from ..values import Address, Interface
 from .config import MAX_INTERFACES, NetworkInterface, stated
 
-Known = Mapping[str, Mapping[str, Port]]
 _UNKNOWN = Sentence("an unknown gateway")
 
 
-def overlaid(settings: Settings, known: Known) -> Known:
+def overlaid(settings: Settings, known: KnownPorts) -> KnownPorts:
     """Return the ports that are known, with the own addresses that the settings are about to give them."""
     return {node: _as_stated(ports, stated(settings.interfaces, node)) for node, ports in known.items()}
 
 
-def _as_stated(ports: Mapping[str, Port], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, Port]:
+def _as_stated(ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, PortJson]:
     return {
         name: {**port, "addresses": [*map(str, wanted[name]), *port.get("leased", ())]} if name in wanted else port
         for name, port in ports.items()
     }
 
 
-def check(settings: Settings, known: Known) -> list[Finding]:
+def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """Check the own addresses of both gateways.
 
     :param known: ports by name, by node id, as far as they are known, with the own addresses of the settings.
@@ -69,7 +61,7 @@ def _names(settings: Settings) -> dict[str, str]:
     return {node.node_id: node.name for node in settings.nodes}
 
 
-def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
+def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = _names(settings)
     cables = {
         (node, end.port): link.kind
@@ -131,7 +123,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
             yield bad_address(address, fault, where)
 
 
-def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
+def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = _names(settings)
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
@@ -178,7 +170,7 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
             )
 
 
-def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
+def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """If both gateways have addresses of one family on a port, each must be in a subnet of its peer.
 
     A mismatch with addresses that the cluster does not manage is only a warning.
@@ -205,13 +197,14 @@ def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
                     )
 
 
-def _addresses_of(entry: NetworkInterface, node: str, known: Known) -> list[Interface]:
+def _addresses_of(entry: NetworkInterface, node: str, known: KnownPorts) -> list[Interface]:
     if node in entry.addresses:
         return list(entry.addresses[node])
-    return own_addresses(known.get(node, {}).get(entry.port, {}))
+    port = known.get(node, {}).get(entry.port)
+    return own_addresses(port) if port else []
 
 
-def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
+def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Refuse one network on two ports of a gateway: packets would take the wrong port."""
     shared = [(vip.port, vip.address, Sentence("a virtual IP")) for vip in settings.virtual_ips]
     shared += [(network.port, network.address, Sentence("a guest network")) for network in settings.networks]
@@ -239,7 +232,7 @@ def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
                 break
 
 
-def _networks_of(node: str, settings: Settings, known: Known) -> Iterator[tuple[str, Interface, str]]:
+def _networks_of(node: str, settings: Settings, known: KnownPorts) -> Iterator[tuple[str, Interface, str]]:
     """Yield the networks of one gateway's links and own addresses, each with its port and what it is."""
     for link in settings.links:
         if node in link.ends:

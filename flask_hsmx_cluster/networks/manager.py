@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from typing import Annotated
+from dataclasses import replace
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding
 from ..firewall.kept_table import KeptTable
 from ..firewall.named_ports import left_behind, read_references
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..linux.ports import exists
 from ..linux.virtual_mac import device_name
@@ -21,8 +24,8 @@ from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence
 from ..settings.model import Settings, from_dict, to_dict
-from ..values import Json, max_length, read
 from . import proxy_guard, steering
+from .api import CheckVirtualMac, VirtualMacFindings
 from .proxy_guard import ProxyGuard
 from .shared_ports import SharedPort, shared_ports
 from .steering import Steering, plan_steering, unmatched_finding
@@ -39,31 +42,34 @@ FIRMWARE_INTERVAL_S = 15.0
 SETTLE_DELAY_S = 10.0
 #: The same repair is recorded at most this often, s.
 SAME_EVENT_INTERVAL_S = 600.0
-PEER_TIMEOUT_S = 6.0
 #: A job may run this much early, because the scheduler aligns it with the others, s.
-_EARLY_S = 0.5
-
-
-@dataclass(frozen=True)
-class _Findings:
-    """The peer's answer to ``check_virtual_mac``."""
-
-    findings: Annotated[tuple[Finding, ...], max_length(16)]
+_SCHEDULER_SLACK_S = 0.5
 
 
 class NetworksManager(Manager):
     """Repairs what other programs have changed, and raises an alarm for what it cannot repair.
 
-    :param soon: runs a job now.
+    :param wake: runs a job now.
     """
 
     URGENT_JOBS = (JOB,)
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        wake: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
-        self._soon = soon
-        self.registry = AlarmRegistry(cluster.store.record)
+        self._wake = wake
+        self.registry = AlarmRegistry(self._store.record)
         self._settings: Settings | None = None
         self._sysctls: list[PortSysctls] = []
         self._machine_sysctls = MachineSysctls((), ())
@@ -75,7 +81,6 @@ class NetworksManager(Manager):
         self._firmware_read_at = float("-inf")
         self._settled_at = float("-inf")
         self._recorded_at: dict[tuple[str, ...], float] = {}
-        rpc.handle("check_virtual_mac", self._on_check_virtual_mac)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._period_s, self.check)}
@@ -83,7 +88,7 @@ class NetworksManager(Manager):
     def notice_role(self) -> None:
         """Check at once if anything depends on the role. Otherwise a check would only slow the takeover down."""
         if self._proxy_guard.needed or self._has_virtual_mac():
-            self._soon(JOB)
+            self._wake(JOB)
 
     def _has_virtual_mac(self) -> bool:
         return any(part.port.virtual_mac for part in self._sysctls)
@@ -98,7 +103,7 @@ class NetworksManager(Manager):
     def proofs(self) -> Iterator[Proof]:
         settings = self._applied_settings()
         if settings is not self._settings:
-            self._soon(JOB)
+            self._wake(JOB)
         if settings is None or self._cluster.role() != "passive":
             return
         yield from self._routing_proofs()
@@ -112,7 +117,7 @@ class NetworksManager(Manager):
 
     def _routing_proofs(self) -> Iterator[Proof]:
         """Yield a failed proof while the heartbeat loop sees a routing fault that guests would meet."""
-        faults = [alarm["text"] for alarm in self._cluster.heartbeat.alarms() if alarm["key"].startswith("routing_")]
+        faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
         if faults:
             yield Proof("routing", Sentence("Routing"), False, faults[0], boot_time_s())
 
@@ -137,8 +142,8 @@ class NetworksManager(Manager):
         return f"{len(self._sysctls)} interfaces, {len(alarms)} faults"
 
     def _applied_settings(self) -> Settings | None:
-        revision_state = self._cluster.revision_state()
-        return revision_state.applied.settings if revision_state and not self._cluster.replaced else None
+        settings = self._cluster.settings()
+        return settings if settings and not self._cluster.replaced else None
 
     def _configure(self, settings: Settings | None) -> None:
         ports = shared_ports(settings) if settings else []
@@ -164,7 +169,7 @@ class NetworksManager(Manager):
                 alarms.append(Alarm(f"sysctl_{name}", "warning", error.message, error.remedy))
         if changes:
             text = Sentence("Kernel settings that shared addresses need had been changed, and were restored.")
-            self._record("sysctl_restored", text, changes)
+            self._record_repair("sysctl_restored", text, changes)
         return alarms
 
     def _guard_proxies(self) -> Iterator[Alarm]:
@@ -195,7 +200,7 @@ class NetworksManager(Manager):
             plans = [replace(plan, broken=plan.affected) for plan in plans]
         for plan in plans:
             if plan.broken:
-                finding = self._finding(plan)
+                finding = self._steering_finding(plan)
                 yield Alarm(f"virtual_mac_{plan.port.name}", "warning", finding.text, finding.remedy)
 
     def _plan_steering(self, ports: Iterable[SharedPort]) -> list[Steering]:
@@ -203,22 +208,22 @@ class NetworksManager(Manager):
         if not virtual:
             return []
         references = read_references()
-        present = {port["name"]: port for port in self._cluster.heartbeat.ports()}
+        present = {port["name"]: port for port in self._heartbeat.ports()}
         return [plan_steering(port, present[port.name], references) for port in virtual if port.name in present]
 
-    def _finding(self, plan: Steering) -> Finding:
+    def _steering_finding(self, plan: Steering) -> Finding:
         name = plan.port.name
-        return unmatched_finding(self._cluster.config.node_name, name, device_name(name), plan.broken)
+        return unmatched_finding(self._config.node_name, name, device_name(name), plan.broken)
 
     def _record_restored_rules(self, table: str) -> None:
-        self._record("firewall_restored", Sentence("The agent's own firewall rules were restored."), [table])
+        self._record_repair("firewall_restored", Sentence("The agent's own firewall rules were restored."), [table])
 
-    def _record(self, kind: str, text: str, evidence: list[str]) -> None:
+    def _record_repair(self, kind: str, text: str, evidence: list[str]) -> None:
         now = boot_time_s()
         self._recorded_at = {key: at for key, at in self._recorded_at.items() if now - at < SAME_EVENT_INTERVAL_S}
         if tuple(evidence) not in self._recorded_at:
             self._recorded_at[tuple(evidence)] = now
-            self._cluster.store.record(kind, "warning", text, evidence)
+            self._store.record(kind, "warning", text, evidence)
 
     # -- before saving ----------------------------------------------------------------------------------------
 
@@ -227,26 +232,26 @@ class NetworksManager(Manager):
         present = self._applied_settings()
         if not any(vip.virtual_mac for vip in (*settings.virtual_ips, *(present.virtual_ips if present else ()))):
             return None
-        findings = self._check_virtual_mac(settings)
+        findings = self._virtual_mac_findings(settings)
         if present and present.peer_of(self._cluster.node_id):
             # A peer that is away or older raises its alarm later, or has the same firmware.
-            with suppress(ClusterError, ValueError):
-                reply = self._rpc.ask("check_virtual_mac", PEER_TIMEOUT_S, settings=to_dict(_addresses_only(settings)))
-                findings += [replace(finding, blocking=False) for finding in read(_Findings, reply).findings]
+            with suppress(ClusterError):
+                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_addresses_only(settings))))
+                findings += [replace(finding, blocking=False) for finding in reply.findings]
         return findings
 
-    def _on_check_virtual_mac(self, _sender: str, arguments: Json) -> Json:
-        findings = self._check_virtual_mac(from_dict(arguments.get("settings", {})))
-        return {"findings": [finding.as_dict() for finding in findings]}
+    @handles(CheckVirtualMac)
+    def check_virtual_mac(self, request: CheckVirtualMac) -> VirtualMacFindings:
+        return VirtualMacFindings(tuple(self._virtual_mac_findings(from_dict(request.settings))))
 
-    def _check_virtual_mac(self, settings: Settings) -> list[Finding]:
+    def _virtual_mac_findings(self, settings: Settings) -> list[Finding]:
         plans = self._plan_steering(shared_ports(settings))
-        findings = [self._finding(plan) for plan in plans if plan.broken]
+        findings = [self._steering_finding(plan) for plan in plans if plan.broken]
         removed = _virtual_ports(self._applied_settings()) - _virtual_ports(settings)
         for name in sorted(removed):
             device = device_name(name)
             if places := sorted({reference.place for reference in left_behind(read_references(), device, name)}):
-                findings.append(unmatched_finding(self._cluster.config.node_name, device, name, places))
+                findings.append(unmatched_finding(self._config.node_name, device, name, places))
         return findings
 
 
@@ -267,4 +272,4 @@ def _virtual_ports(settings: Settings | None) -> set[str]:
 
 
 def _is_due(last: float | None, interval_s: float) -> bool:
-    return last is None or boot_time_s() - last >= interval_s - _EARLY_S
+    return last is None or boot_time_s() - last >= interval_s - _SCHEDULER_SLACK_S

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from ipaddress import ip_interface
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import PORT_NAME, NetworkIndex, Port, address_fault, bad_address, own_addresses
+from ..settings.addressing import PORT_NAME, NetworkIndex, address_fault, bad_address
 from ..settings.model import MAX_SIZE, Settings, to_dict
 from ..settings.model import router_of as router_of
+from ..settings.ports import KnownPorts, own_addresses
 from ..values import Address, Interface
 from .config import (
     MAX_ADVERTISED,
@@ -35,7 +36,7 @@ _NO_OVERLAP = Sentence("Use networks that do not overlap.")
 _HOST = {4: 32, 6: 128}
 
 
-def check(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> list[Finding]:
+def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """Check networks, aliases and routes.
 
     :param known: ports by name, by node id, as far as they are known.
@@ -53,7 +54,7 @@ def entries(settings: Settings) -> list[tuple[str, Network | Alias]]:
     ]
 
 
-def _check_all(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_all(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     yield from _check_counts(settings)
     yield from _check_entries(settings)
     yield from _check_ports(settings, known)
@@ -140,7 +141,7 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
             )
 
 
-def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Warn of a port that one gateway lacks. Refuse a port that both lack: it is a typo."""
     names = {node.node_id: node.name for node in settings.nodes}
     cables = {end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()}
@@ -180,7 +181,7 @@ def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) ->
             )
 
 
-def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     own |= {address.ip for ports in known.values() for port in ports.values() for address in own_addresses(port)}
     # An unreachable gateway is assumed to have its configured addresses.
@@ -208,7 +209,7 @@ def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]
         )
 
 
-def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Refuse one network on two ports: packets would take the wrong port."""
     others: dict[tuple[str, Interface], str] = {
         (end.port, _network_of(end.address)): Sentence("a link between the gateways")

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_interface
 
+from ..core.health.ports import PortJson
 from ..errors import Finding
 from ..firewall.named_ports import Need, PortReference, left_behind
 from ..linux.nftables import checked_port
 from ..linux.ports import read_sysctl
 from ..linux.virtual_mac import device_name
 from ..sentence import Sentence
-from ..values import Json
 from .shared_ports import SharedPort
 
 TABLE = "hsmx_virtual_mac"
@@ -41,7 +41,7 @@ class Steering:
     broken: tuple[str, ...]
 
 
-def plan_steering(port: SharedPort, kernel_port: Json, references: Sequence[PortReference]) -> Steering:
+def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[PortReference]) -> Steering:
     """Compare a virtual MAC with the firmware's rules and services.
 
     :param kernel_port: the port as the verb ``ports`` shows it.

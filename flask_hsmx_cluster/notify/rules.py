@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address
 
@@ -12,7 +12,6 @@ from ..core.settings.notify import KEY, Target
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.model import Settings
-from ..values import Json
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 #: An address between the angle brackets of a mail header. It has no character that could end the header.
@@ -72,7 +71,7 @@ def check_peer(settings: Settings, name: str, protocol: int) -> list[Finding]:
     ]
 
 
-def check_sizes(row: Json, where: str) -> Iterator[Finding]:
+def check_sizes(row: Mapping[str, object], where: str) -> Iterator[Finding]:
     """Check a typed target against the limits, before it is read as a :class:`Target`."""
     for key, value in row.items():
         limit = config.MAX_URL_LENGTH if key == "address" else config.LONGEST

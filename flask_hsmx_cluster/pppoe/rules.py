@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from ..core.settings.pppoe import KEY, LONGEST, MTU, Connection
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import PORT_NAME, Port
+from ..settings.addressing import PORT_NAME
 from ..settings.model import Settings
+from ..settings.ports import KnownPorts
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 _LABELS = {
@@ -20,7 +21,7 @@ _LABELS = {
 }
 
 
-def check(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> list[Finding]:
+def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """Check the connections. Their passwords may be masked.
 
     :param known: ports by name, by node id, as far as they are known.
@@ -119,7 +120,7 @@ def _check_others(at: int, settings: Settings) -> Iterator[Finding]:
             )
 
 
-def _check_port(at: int, settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_port(at: int, settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     connection = settings.pppoe[at]
     names = {node.node_id: node.name for node in settings.nodes}
     if not PORT_NAME.fullmatch(connection.port):

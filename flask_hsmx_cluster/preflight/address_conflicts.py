@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ..errors import Finding, NetworkError
+from ..interfaces.config import stated
 from ..networks.config import Alias, Network
 from ..sentence import Sentence
-from ..settings.addressing import Port
 from ..settings.model import Settings, VirtualIP
+from ..settings.ports import PortsByNode, own_addresses
 
 PROBE_TIMEOUT_S = 0.6
 
@@ -51,7 +52,7 @@ def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
     )
 
 
-def check_new_ports(settings: Settings, present: Settings, ports: Mapping[str, Sequence[Port]]) -> Iterator[Finding]:
+def check_new_ports(settings: Settings, present: Settings, ports: PortsByNode) -> Iterator[Finding]:
     """Check that a virtual IP's new port has a carrier on both gateways. Otherwise the move causes a failover.
 
     :param ports: the gateways' ports as far as they are known, by node id.
@@ -110,3 +111,86 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
     """Return how many new addresses :func:`check_shared` leaves out."""
     return sum(max(0, count - MAX_PROBED) for count in Counter(entry.port for _where, entry in new).values())
+
+
+def check_own_addresses(
+    settings: Settings,
+    present: Settings,
+    peer_settings: Settings,
+    ports: PortsByNode,
+    probe: Probe,
+) -> Iterator[Finding]:
+    """Check that the gateways' new addresses are not in use.
+
+    :param present: the settings in force here; ``peer_settings``: those that the other gateway is known to have.
+    :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
+    :param probe: asks the wire on this gateway's ports.
+    """
+    owners = {
+        str(address.ip): (node.node_id, port)
+        for node in settings.nodes
+        if node.node_id not in ports
+        for port, addresses in stated(peer_settings.interfaces, node.node_id).items()
+        for address in addresses
+    }
+    owners |= {
+        str(address.ip): (node, port["name"])
+        for node, node_ports in ports.items()
+        for port in node_ports
+        for address in own_addresses(port)
+    }
+    macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
+    names = {node.node_id: node.name for node in settings.nodes}
+    probes_left = MAX_PROBED_OWN
+    for interface in settings.interfaces:
+        for node, addresses in interface.addresses.items():
+            former = stated(present.interfaces, node).get(interface.port, ())
+            for ip in (str(address.ip) for address in addresses if address not in former):
+                where = f"interfaces.{interface.port}.{node}"
+                owner, port = owners.get(ip, (node, interface.port))
+                if owner != node and owner not in ports:
+                    yield Finding(
+                        "address_in_use",
+                        Sentence(
+                            "%(names)s is not reachable and may still have %(ip)s on %(port)s.",
+                            names=names[owner],
+                            ip=ip,
+                            port=port,
+                        ),
+                        Sentence("Wait until that gateway is reachable and has another address."),
+                        where,
+                    )
+                elif owner != node:
+                    yield Finding(
+                        "address_in_use",
+                        Sentence(
+                            "%(names)s still has %(ip)s on %(port)s.",
+                            names=names.get(owner, Sentence("The other gateway")),
+                            ip=ip,
+                            port=port,
+                        ),
+                        Sentence("Give that gateway another address first, save, and then enter this one."),
+                        where,
+                    )
+                elif ip not in owners and probes_left > 0:
+                    probes_left -= 1
+                    strangers = [mac for mac in _probe_quietly(probe, interface.port, ip) if mac not in macs]
+                    if strangers:
+                        yield Finding(
+                            "address_in_use",
+                            Sentence(
+                                "Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
+                                strangers=", ".join(strangers[:3]),
+                                ip=ip,
+                                port=interface.port,
+                            ),
+                            Sentence("Choose an unused address, or remove it from that machine."),
+                            where,
+                        )
+
+
+def _probe_quietly(probe: Probe, port: str, address: str) -> list[str]:
+    try:
+        return probe(port, address, OWN_PROBE_TIMEOUT_S)
+    except NetworkError:  # a port without a cable, or one that only the other gateway has
+        return []

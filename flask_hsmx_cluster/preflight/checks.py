@@ -14,11 +14,11 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 
+from ..core.health.ports import PortJson
 from ..errors import Finding, NetworkError
 from ..peer.http_client import PeerRoute
 from ..sentence import Sentence
 from ..settings import rules
-from ..settings.addressing import Port
 from ..settings.model import Settings
 from ..settings.peer_ports import MAX_ADDRESSES as MAX_ADDRESSES
 from ..settings.peer_ports import MAX_PORTS as MAX_PORTS
@@ -69,9 +69,9 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
                 )
 
 
-def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joining: bool) -> Iterator[Finding]:
+def check_carrier(settings: Settings, node_id: str, ports: Sequence[PortJson], joining: bool) -> Iterator[Finding]:
     """Check that every port in use has a carrier. Links may be down until the peer joins."""
-    by_name = {str(port["name"]): port for port in ports}
+    by_name = {port["name"]: port for port in ports}
     used = {vip.port: True for vip in settings.virtual_ips}
     for link in settings.links:
         if node_id in link.ends:
@@ -174,7 +174,7 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
     """Does the port of each virtual IP exist on both gateways?"""
     for at, vip in enumerate(settings.virtual_ips):
         for facts in (own, peer):
-            names = sorted(str(port["name"]) for port in facts.ports)
+            names = sorted(port["name"] for port in facts.ports)
             if vip.port not in names:
                 yield Finding(
                     "port_names_differ",
@@ -194,7 +194,7 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
 
 def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iterator[Finding]:
     """Does this gateway see the creator, and nobody else, behind each virtual IP?"""
-    macs = {str(port["name"]): str(port["mac"]) for port in creator.ports}
+    macs = {port["name"]: port["mac"] for port in creator.ports}
     for at, vip in enumerate(settings.virtual_ips):
         try:
             answered = probe(vip.port, str(vip.address.ip), PROBE_TIMEOUT_S)

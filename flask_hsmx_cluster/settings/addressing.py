@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import IPv4Interface, IPv6Address, IPv6Interface, ip_interface
-from typing import Any
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Interface, IPv6Address, IPv6Interface
 
 from ..errors import Finding
 from ..sentence import Sentence
 from ..values import Interface
-
-#: A network port as the verb ``ports`` describes it.
-Port = Mapping[str, Any]
 
 #: Port names that Linux accepts and that are safe to display and pass on.
 PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
@@ -96,14 +92,3 @@ class NetworkIndex:
 
 def _bounds(address: Interface) -> tuple[int, int]:
     return int(address.network.network_address), int(address.network.broadcast_address)
-
-
-def own_addresses(port: Port) -> list[Interface]:
-    """Return a port's own addresses; what cannot be read is left out."""
-    found: list[Interface] = []
-    for text in port.get("addresses", ()):
-        try:
-            found.append(ip_interface(str(text)))
-        except ValueError:
-            continue
-    return found

@@ -2,24 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_interface
 from typing import NamedTuple
 
+from ..core.health.ports import PortJson
+from ..core.settings.json_form import (
+    ConnectionJson,
+    LinkEndJson,
+    NetworkJson,
+    SettingsJson,
+    TargetJson,
+    VirtualIPJson,
+)
 from ..core.settings.notify import shown_address
 from ..interfaces.config import MAX_ADDRESSES
 from ..sentence import Sentence, joined
-from ..values import Json
-from .addressing import Port, address_fault, own_addresses
+from .addressing import address_fault
+from .api import ConflictingRevision, CurrentSettings, DifferenceList
 from .model import STALE_WAIT_S
+from .ports import PortsByNode, own_addresses
 
 #: In place of a line that one of two settings lacks.
 ABSENT = "–"
 #: In place of a secret.
 HIDDEN = "••••••"
-#: Most differences in one answer of the agent.
+#: Maximum number of differences in one reply of the agent.
 MAX_DIFFERENCES = 40
-#: Most addresses whose successor is named.
+#: Maximum number of removed addresses whose replacement is named.
 MAX_MOVES = 20
 
 
@@ -31,20 +41,22 @@ class Line(NamedTuple):
     after: str
 
 
-def lines(settings: Json) -> dict[str, str]:
+def lines(settings: SettingsJson) -> dict[str, str]:
     """Return the text of each setting by its label. IP aliases are only counted."""
-    return dict((*_addresses(settings), *_networks(settings), *_accounts(settings), *_advanced(settings)))
+    return dict(
+        (*_address_lines(settings), *_network_lines(settings), *_account_lines(settings), *_advanced_lines(settings))
+    )
 
 
-def compare(before: Json, after: Json) -> list[Line]:
+def compare(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
     left = lines(before)
     right = lines(after)
-    aliases = [line for line in _paired(_aliases(before), _aliases(after)) if line.before != line.after]
-    return [*_paired(left, right), *aliases, *_changed_paths(before, after)]
+    aliases = [line for line in _pair_lines(_alias_lines(before), _alias_lines(after)) if line.before != line.after]
+    return [*_pair_lines(left, right), *aliases, *_changed_paths(before, after)]
 
 
-def _changed_paths(before: Json, after: Json) -> Iterator[Line]:
+def _changed_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
     """Yield a line for each webhook whose URL differs only in the part that is not shown."""
     former = {entry["name"]: entry for entry in before.get("notify", [])}
     for entry in after.get("notify", []):
@@ -53,35 +65,41 @@ def _changed_paths(before: Json, after: Json) -> Iterator[Line]:
             yield Line(Sentence("URL path of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
 
 
-def differences(before: Json, after: Json) -> list[Line]:
+def differences(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return the lines that differ. A changed password is a line that says only that."""
-    found = [line for line in compare(before, after) if line.before != line.after]
-    for key in ("pppoe", "notify"):
-        former = {entry["name"]: entry.get("password") for entry in before.get(key, [])}
-        found += [
-            Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
-            for entry in after.get(key, [])
-            if former.get(entry["name"], entry.get("password")) != entry.get("password")
-        ]
-    return found
+    changed = [line for line in compare(before, after) if line.before != line.after]
+    changed += _changed_passwords(before.get("pppoe", []), after.get("pppoe", []))
+    changed += _changed_passwords(before.get("notify", []), after.get("notify", []))
+    return changed
 
 
-def summary(before: Json, after: Json) -> Json:
+def _changed_passwords(
+    before: Sequence[ConnectionJson | TargetJson], after: Sequence[ConnectionJson | TargetJson]
+) -> Iterator[Line]:
+    former = {entry["name"]: entry.get("password") for entry in before}
+    for entry in after:
+        if entry["name"] in former and former[entry["name"]] != entry.get("password"):
+            yield Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
+
+
+def summary(before: SettingsJson, after: SettingsJson) -> DifferenceList:
     """Return the differences as the agent's verbs show them: a bounded list, and the number of the others."""
-    found = differences(before, after)
+    changed = differences(before, after)
     return {
-        "differences": [line._asdict() for line in found[:MAX_DIFFERENCES]],
-        "more_differences": max(0, len(found) - MAX_DIFFERENCES),
+        "differences": [
+            {"label": line.label, "before": line.before, "after": line.after} for line in changed[:MAX_DIFFERENCES]
+        ],
+        "more_differences": max(0, len(changed) - MAX_DIFFERENCES),
     }
 
 
-def moves(before: Json, after: Json, first: str = "") -> dict[str, str]:
+def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
     """Return the addresses that go, each with the one to use instead. Both are without a prefix length.
 
     :param first: an address that is listed however many go.
     """
-    former = _reachable(before)
-    coming = _reachable(after)
+    former = _places_by_address(before)
+    coming = _places_by_address(after)
     places = set(coming.values())
     # An own address that the settings no longer state stays on its interface.
     gone = [
@@ -90,10 +108,10 @@ def moves(before: Json, after: Json, first: str = "") -> dict[str, str]:
         if address not in coming and (place.kind != "own" or place in places)
     ]
     gone.sort(key=lambda address: address != first)
-    return {address: _successor(address, former[address], former, coming) for address in gone[:MAX_MOVES]}
+    return {address: _find_replacement(address, former[address], former, coming) for address in gone[:MAX_MOVES]}
 
 
-def as_they_are(before: Json, after: Json, ports: Mapping[str, Sequence[Port]]) -> Json:
+def as_they_are(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
     """Return ``before`` with the own addresses that ``after`` replaces although no settings have stated them.
 
     Without them, going back would leave the new addresses on their interfaces.
@@ -102,36 +120,42 @@ def as_they_are(before: Json, after: Json, ports: Mapping[str, Sequence[Port]]) 
     """
     entries = {entry["port"]: entry for entry in before.get("interfaces", [])}
     for new in after.get("interfaces", []):
-        stated = dict(entries.get(new["port"], {}).get("addresses", {}))
+        configured = entries[new["port"]]["addresses"] if new["port"] in entries else {}
         present = {
-            node: _static(port)
-            for node in new["addresses"].keys() - stated.keys()
+            node: _static_addresses(port)
+            for node in new["addresses"].keys() - configured.keys()
             for port in ports.get(node, ())
             if port["name"] == new["port"]
         }
         if replaced := {node: own for node, own in present.items() if own and {*own} != {*new["addresses"][node]}}:
-            both = stated | replaced
+            both = configured | replaced
             subnets = {frozenset(ip_interface(address).network for address in own) for own in both.values()}
             entries[new["port"]] = {"port": new["port"], "addresses": both, "apart": len(subnets) > 1}
     return {**before, "interfaces": list(entries.values())}
 
 
-def _static(port: Port) -> list[str]:
-    found = [
+def _static_addresses(port: PortJson) -> list[str]:
+    addresses = [
         str(address)
         for address in own_addresses(port)
         if not address_fault(address) and str(address) not in port.get("leased", ())
     ]
-    return found[:MAX_ADDRESSES]
+    return addresses[:MAX_ADDRESSES]
 
 
-def sides(held: Json) -> tuple[Json, Json]:
-    """Return what ``mine`` and ``theirs`` mean in a conflict, each with ``revision``, ``author`` and ``settings``.
-
-    :param held: the result of the verb ``settings``.
-    """
-    beside = held["conflict"]
-    return (beside, held) if beside["mine"] else (held, beside)
+def sides(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRevision] | None:
+    """Return the revisions that ``mine`` and ``theirs`` mean in a conflict; None if there is no conflict."""
+    conflict = current["conflict"]
+    if conflict is None or current["settings"] is None:
+        return None
+    applied: ConflictingRevision = {
+        "revision": current["revision"],
+        "author": current["author"],
+        "changed_at": current["changed_at"],
+        "settings": current["settings"],
+        "mine": not conflict["mine"],
+    }
+    return (conflict, applied) if conflict["mine"] else (applied, conflict)
 
 
 class _Place(NamedTuple):
@@ -140,92 +164,91 @@ class _Place(NamedTuple):
     node: str = ""
 
 
-def _reachable(settings: Json) -> dict[str, _Place]:
+def _places_by_address(settings: SettingsJson) -> dict[str, _Place]:
     """Return the addresses that the settings give the gateways; the virtual IPs come first."""
-    found = [(entry["address"], _Place("virtual", entry["port"])) for entry in settings["virtual_ips"]]
-    found += [
+    places = [(entry["address"], _Place("virtual", entry["port"])) for entry in settings["virtual_ips"]]
+    places += [
         (address, _Place("own", entry["port"], node))
         for entry in settings.get("interfaces", [])
         for node, addresses in entry["addresses"].items()
         for address in addresses
     ]
-    found += [
-        (entry["address"], _Place(kind, entry["port"]))
-        for kind in ("networks", "aliases")
-        for entry in settings.get(kind, [])
-    ]
-    return {str(ip_interface(address).ip): place for address, place in found}
+    places += [(entry["address"], _Place("networks", entry["port"])) for entry in settings.get("networks", [])]
+    places += [(entry["address"], _Place("aliases", entry["port"])) for entry in settings.get("aliases", [])]
+    return {str(ip_interface(address).ip): place for address, place in places}
 
 
-def _successor(address: str, place: _Place, former: dict[str, _Place], coming: dict[str, _Place]) -> str:
+def _find_replacement(address: str, place: _Place, former: dict[str, _Place], coming: dict[str, _Place]) -> str:
     def fitness(other: str) -> tuple[bool, ...]:
-        there = coming[other]
+        candidate = coming[other]
         replaces = other not in former and coming[other].kind == place.kind
         return (
-            there.node in ("", place.node),
+            candidate.node in ("", place.node),
             (":" in other) == (":" in address),
-            replaces and there == place,
-            there == place and place.kind == "own",
-            there.port == place.port,
+            replaces and candidate == place,
+            candidate == place and place.kind == "own",
+            candidate.port == place.port,
             replaces,
         )
 
     return max(coming, key=fitness, default="")
 
 
-def _paired(left: dict[str, str], right: dict[str, str]) -> list[Line]:
+def _pair_lines(left: dict[str, str], right: dict[str, str]) -> list[Line]:
     return [Line(label, left.get(label, ABSENT), right.get(label, ABSENT)) for label in {**left, **right}]
 
 
-def _listed(*parts: object) -> str:
+def _join_texts(*parts: object) -> str:
     """Join the parts that are texts; ``condition and text`` leaves one out."""
     return joined([part for part in parts if part and isinstance(part, str)], ", ")
 
 
-def _on(entry: Json) -> str:
+def _describe_address(entry: VirtualIPJson | LinkEndJson | NetworkJson) -> str:
     return Sentence("%(address)s on %(port)s", address=entry["address"], port=entry["port"])
 
 
-def _name(settings: Json, node_id: str) -> str:
+def _node_name(settings: SettingsJson, node_id: str) -> str:
     names = (node["name"] for node in settings["nodes"] if node["node_id"] == node_id)
     return next(names, "") or Sentence("this gateway")
 
 
-def _addresses(settings: Json) -> Iterator[tuple[str, str]]:
+def _address_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     yield Sentence("Gateways"), ", ".join(node["name"] for node in settings["nodes"])
     for number, vip in enumerate(settings["virtual_ips"], 1):
         yield (
             Sentence("Virtual IP %(n)s", n=number),
-            _listed(
-                _on(vip),
+            _join_texts(
+                _describe_address(vip),
                 vip.get("off_subnet") and Sentence("outside the interface's subnet"),
                 vip.get("virtual_mac") and Sentence("virtual MAC"),
             ),
         )
     for link in settings["links"]:
         for node_id, end in link["ends"].items():
-            name = _name(settings, node_id)
+            name = _node_name(settings, node_id)
             yield (
                 {
                     "sync": Sentence("Sync link, %(name)s", name=name),
                     "backup": Sentence("Backup link, %(name)s", name=name),
                     "service": Sentence("Guest network, %(name)s", name=name),
                 }[link["kind"]],
-                _on(end),
+                _describe_address(end),
             )
     for entry in settings.get("interfaces", []):
         for node_id, addresses in entry["addresses"].items():
-            label = Sentence("Own addresses on %(port)s, %(name)s", port=entry["port"], name=_name(settings, node_id))
-            yield label, _listed(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ"))
+            label = Sentence(
+                "Own addresses on %(port)s, %(name)s", port=entry["port"], name=_node_name(settings, node_id)
+            )
+            yield label, _join_texts(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ"))
 
 
-def _networks(settings: Json) -> Iterator[tuple[str, str]]:
+def _network_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for network in settings.get("networks", []):
         yield (
             Sentence("Network %(name)s", name=network["address"]),
-            _listed(
+            _join_texts(
                 network.get("name"),
-                _on(network),
+                _describe_address(network),
                 network.get("advertise") and Sentence("router advertisements: %(mode)s", mode=network["advertise"]),
                 network.get("dns") and f"DNS {network['dns']}",
             ),
@@ -235,22 +258,22 @@ def _networks(settings: Json) -> Iterator[tuple[str, str]]:
     for route in settings.get("routes", []):
         yield (
             Sentence("Route to %(network)s", network=route["destination"]),
-            _listed(Sentence("via %(router)s", router=route["via"]), route.get("port")),
+            _join_texts(Sentence("via %(router)s", router=route["via"]), route.get("port")),
         )
 
 
-def _aliases(settings: Json) -> dict[str, str]:
+def _alias_lines(settings: SettingsJson) -> dict[str, str]:
     return {
-        Sentence("IP alias %(address)s", address=alias["address"]): _listed(alias["port"], alias.get("note"))
+        Sentence("IP alias %(address)s", address=alias["address"]): _join_texts(alias["port"], alias.get("note"))
         for alias in settings.get("aliases", [])
     }
 
 
-def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
+def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for entry in settings.get("pppoe", []):
         yield (
             Sentence("PPPoE %(name)s", name=entry["name"]),
-            _listed(
+            _join_texts(
                 Sentence("%(user)s on %(port)s", user=entry["user"], port=entry["port"]),
                 entry["service"] and Sentence("service %(name)s", name=entry["service"]),
                 entry["concentrator"] and Sentence("access concentrator %(name)s", name=entry["concentrator"]),
@@ -263,7 +286,7 @@ def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
         mail = entry["kind"] == "mail"
         yield (
             Sentence("Notification %(name)s", name=entry["name"]),
-            _listed(
+            _join_texts(
                 shown_address(entry),
                 mail and entry["security"],
                 entry["user"] and Sentence("user %(name)s", name=entry["user"]),
@@ -278,7 +301,7 @@ def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
         )
 
 
-def _advanced(settings: Json) -> Iterator[tuple[str, str]]:
+def _advanced_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     advanced = settings["advanced"]
     none = Sentence("none")
     wait_s = advanced.get("stale_wait_s", STALE_WAIT_S[1])
@@ -290,17 +313,19 @@ def _advanced(settings: Json) -> Iterator[tuple[str, str]]:
     yield Sentence("Announcement interval"), f"{advanced['announce_refresh_s']} s"
     yield (
         Sentence("Extra wait with outdated data"),
-        (Sentence("until an operator takes over") if wait_s is None else _time(wait_s) if wait_s else none),
+        (Sentence("until an operator takes over") if wait_s is None else _format_duration(wait_s) if wait_s else none),
     )
     yield Sentence("Reference addresses"), ", ".join(advanced["references"]) or none
     yield (
         Sentence("Preferred gateway"),
         none
         if not preferred
-        else Sentence("%(name)s, after %(n)s min", name=_name(settings, preferred), n=advanced["preferred_delay_min"]),
+        else Sentence(
+            "%(name)s, after %(n)s min", name=_node_name(settings, preferred), n=advanced["preferred_delay_min"]
+        ),
     )
 
 
-def _time(seconds: int) -> str:
+def _format_duration(seconds: int) -> str:
     units = (3600, "h"), (60, "min"), (1, "s")
     return next(f"{seconds // size} {unit}" for size, unit in units if not seconds % size)

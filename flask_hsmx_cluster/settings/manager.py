@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm
 from ..core.health.status import Status
 from ..core.node.membership import RETRIED
@@ -14,11 +16,9 @@ from ..core.rpc.dispatch import handles
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..notify import rules as notify_rules
-from ..peer.rpc import PeerRPC
-from ..preflight import checks
+from ..peer.rpc import PeerRPC, UnreadableReply
 from ..readiness import Proof
 from ..sentence import Sentence, joined
-from ..values import Json
 from . import api, differences
 from .credentials import without_passwords
 from .model import Settings, can_lock_out, from_dict, to_dict
@@ -30,16 +30,17 @@ DELIVER_INTERVAL_S = 5.0
 
 
 class SettingsManager(Manager):
-    """Saves settings for good, on trial, or as a dry run.
+    """Saves settings for good, on trial, or as a dry run."""
 
-    :param soon: runs a job now.
-    """
-
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self, cluster: Cluster, store: NodeStore, config: AgentConfig, rpc: PeerRPC, sync: SettingsSync, trials: Trials
+    ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._config = config
         self._rpc = rpc
         self._sync = sync
-        self.trials = Trials(cluster, rpc, sync, soon)
+        self._trials = trials
 
     def periodic_jobs(self) -> Periodic:
         return {"deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver)}
@@ -85,19 +86,19 @@ class SettingsManager(Manager):
     def amend_status(self, status: Status) -> None:
         if (revision_state := self._cluster.revision_state()) is None:
             return
-        trial = self.trials.status()
+        trial = self._trials.get_trial()
         status["cluster"] = {
             "id": revision_state.applied.settings.cluster_id,
             "revision": revision_state.applied.number,
             "pending": self._sync.pending(revision_state),
             "conflict": revision_state.conflict is not None,
-            "takeovers": sum(self._cluster.store.takeovers.counts().values()),
+            "takeovers": sum(self._store.takeovers.counts().values()),
             "unconfirmed": trial["unconfirmed"],
             "reverted": trial["reverted"],
         }
 
     @handles(api.GetSettings)
-    def get_settings(self) -> Json:
+    def get_settings(self) -> api.CurrentSettings:
         revision_state = self._cluster.revision_state()
         applied = revision_state.applied if revision_state else None
         return {
@@ -107,8 +108,8 @@ class SettingsManager(Manager):
             "revision": applied.number if applied else 0,
             "author": applied.author_name if applied else "",
             "changed_at": applied.changed_at if applied else "",
-            "user": self._cluster.store.revisions.origin(applied.digest).user if applied else "",
-            "unconfirmed": self.trials.status()["unconfirmed"],
+            "user": self._store.revisions.origin(applied.digest).user if applied else "",
+            "unconfirmed": self._trials.get_trial()["unconfirmed"],
             "pending": revision_state is not None and self._sync.pending(revision_state),
             "conflict": None
             if revision_state is None or revision_state.conflict is None
@@ -123,10 +124,9 @@ class SettingsManager(Manager):
 
     @handles(api.ListPeerPorts)
     def list_peer_ports(self) -> api.PeerPortList:
-        reply = self._rpc.ask("ports")
         try:
-            ports = list(checks.ports_from(reply.get("ports")))
-        except ValueError:
+            ports = list(self._rpc.send(api.ReportPorts())["ports"])
+        except UnreadableReply:
             raise PeerUnavailable(
                 Sentence("The other gateway's list of interfaces cannot be read."),
                 Sentence("Install the same version on both gateways."),
@@ -134,49 +134,20 @@ class SettingsManager(Manager):
         peer = self._cluster.peer()
         return {"ports": ports, "node_name": peer.name if peer else ""}
 
-    @handles(api.GetTrial)
-    def get_trial(self) -> Json:
-        return self.trials.status()
-
-    @handles(api.ConfirmSettings)
-    def confirm_settings(self, request: api.ConfirmSettings) -> Json:
-        return self.trials.confirm(request.revision)
-
-    @handles(api.RevertSettings)
-    def revert_settings(self, request: api.RevertSettings) -> Json:
-        return self.trials.revert(request.revision)
-
-    @handles(api.ResolveConflict)
-    def resolve_conflict(self, request: api.ResolveConflict) -> api.ResolvedConflict:
-        return {"revision": self._sync.resolve(request.keep)["revision"]}
-
     @handles(api.SaveSettings)
-    def save_settings(self, request: api.SaveSettings) -> Json:
-        cluster = self._cluster
-        wanted = from_dict(
-            filled(request.settings, cluster.require_settings(), cluster.node_id, cluster.config.node_name)
-        )
-        return self.save(wanted, request.base_revision, request.confirm_within_s, request.dry_run)
-
-    @handles(api.RestoreRevision)
-    def restore_revision(self, request: api.RestoreRevision) -> Json:
-        return self.restore(request.revision, request.base_revision, request.confirm_within_s, request.dry_run)
-
-    @handles(api.ListRevisions)
-    def list_revisions(self, request: api.ListRevisions) -> Json:
-        return self.revisions(request.limit, request.before)
-
-    def save(self, settings: Settings, base_revision: int, confirm_within_s: int | None, dry_run: bool) -> Json:
-        """Put settings in force. A dry run only checks them, and returns what would change."""
-        if typos := notify_rules.check_new(settings, self._cluster.require_revision_state().applied.settings):
+    def save_settings(self, request: api.SaveSettings) -> api.SaveResult:
+        current = self._cluster.require_settings()
+        settings = from_dict(filled(request.settings, current, self._cluster.node_id, self._config.node_name))
+        if typos := notify_rules.check_new(settings, current):
             raise ChecksFailed(typos)
-        return self._save(settings, base_revision, confirm_within_s, dry_run)
+        return self._save(settings, request.base_revision, request)
 
-    def _save(self, settings: Settings, base_revision: int, confirm_within_s: int | None, dry_run: bool) -> Json:
-        if not dry_run:
-            return self.trials.propose(settings, base_revision, confirm_within_s)
+    def _save(self, settings: Settings, base_revision: int, options: api.SaveOptions) -> api.SaveResult:
+        """Apply settings. A dry run only checks them, and returns what would change."""
+        if not options.dry_run:
+            return self._trials.propose(settings, base_revision, options.confirm_within_s)
         revision_state = self._cluster.require_revision_state()
-        ports = self._sync.demand_valid(revision_state, settings, base_revision, probe=False)
+        ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
         after = to_dict(settings)
         before = differences.as_they_are(to_dict(revision_state.applied.settings), after, ports)
         return {
@@ -189,68 +160,76 @@ class SettingsManager(Manager):
             "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
         }
 
-    def restore(self, number: int, base_revision: int | None, confirm_within_s: int | None, dry_run: bool) -> Json:
+    @handles(api.RestoreRevision)
+    def restore_revision(self, request: api.RestoreRevision) -> api.SaveResult:
         """Save the settings of a former revision as a new one, with their passwords."""
+        number = request.revision
         present = self._cluster.require_revision_state().applied
-        kept = self._kept()
-        if number not in kept:
+        digests = self._stored_digests()
+        if number not in digests:
             raise RequestRefused(
                 Sentence("This gateway does not have revision %(n)s.", n=number),
                 Sentence("Choose one from the list of revisions."),
             )
-        wanted = self._cluster.store.revisions.revision(kept[number])
-        if obstacle := _obstacle(wanted, present):
+        wanted = self._store.revisions.revision(digests[number])
+        if obstacle := _restore_obstacle(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
-        return self._save(
-            wanted.settings, present.number if base_revision is None else base_revision, confirm_within_s, dry_run
-        )
+        base_revision = present.number if request.base_revision is None else request.base_revision
+        return self._save(wanted.settings, base_revision, request)
 
-    def revisions(self, limit: int, before: int | None) -> Json:
+    @handles(api.ListRevisions)
+    def list_revisions(self, request: api.ListRevisions) -> api.RevisionList:
         """Return revisions, newest first, each with its differences from the one before it.
 
         A gateway lacks the revisions that came and went while it was away; ``compared_with`` shows such a gap.
         """
         present = self._cluster.require_revision_state().applied
-        kept = self._kept()
-        store = self._cluster.store
-        numbers = sorted((number for number in kept if before is None or number < before), reverse=True)
-        found = [store.revisions.revision(kept[number]) for number in numbers[: limit + 1]]
-        listed = []
-        for revision, older in zip(found[:limit], [*found[1:], None], strict=False):
-            listed.append(
+        digests = self._stored_digests()
+        limit = request.limit
+        numbers = sorted(
+            (number for number in digests if request.before is None or number < request.before), reverse=True
+        )
+        newest = [self._store.revisions.revision(digests[number]) for number in numbers[: limit + 1]]
+        summaries: list[api.RevisionSummary] = []
+        for revision, older in zip(newest[:limit], [*newest[1:], None], strict=False):
+            origin = self._store.revisions.origin(revision.digest)
+            summaries.append(
                 {
                     "revision": revision.number,
                     "author": revision.author_name,
                     "changed_at": revision.changed_at,
-                    **vars(store.revisions.origin(revision.digest)),
+                    "user": origin.user,
+                    "automatic": origin.automatic,
                     "in_force": revision.digest == present.digest,
                     "same_as_in_force": revision.settings == present.settings,
-                    "obstacle": _obstacle(revision, present),
+                    "obstacle": _restore_obstacle(revision, present),
                     "compared_with": older.number if older else None,
                     **differences.summary(to_dict((older or revision).settings), to_dict(revision.settings)),
                 }
             )
-        return {"revisions": listed, "more": len(numbers) > limit}
+        return {"revisions": summaries, "more": len(numbers) > limit}
 
-    def _kept(self) -> dict[int, str]:
+    def _stored_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()
-        return self._cluster.store.revisions.kept_revisions((revision_state.applied.digest, *revision_state.lineage))
+        return self._store.revisions.kept_revisions((revision_state.applied.digest, *revision_state.lineage))
 
 
-def _obstacle(wanted: Revision, present: Revision) -> str:
+def _restore_obstacle(wanted: Revision, present: Revision) -> str:
     """Return why a revision cannot be restored; empty if it can."""
-    then, now = ({node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present))
-    if gone := then.keys() - now.keys():
+    former_names, current_names = (
+        {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)
+    )
+    if gone := former_names.keys() - current_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it names the gateway %(name)s, which has since been "
             "replaced or has left the cluster.",
             n=wanted.number,
-            name=then[min(gone)],
+            name=former_names[min(gone)],
         )
-    if new := now.keys() - then.keys():
+    if new := current_names.keys() - former_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it is from before %(name)s joined the cluster.",
             n=wanted.number,
-            name=now[min(new)],
+            name=current_names[min(new)],
         )
     return ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from itertools import combinations
 
+from ..core.health.ports import PortJson
 from ..errors import Finding
 from ..interfaces import rules as interfaces_rules
 from ..networks import rules as networks_rules
@@ -14,7 +15,7 @@ from ..notify import rules as notify_rules
 from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
 from ..values import Address
-from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, Port, address_fault, bad_address, overlap, own_addresses
+from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, address_fault, bad_address, overlap
 from .credentials import without_passwords as masked  # noqa: F401
 from .model import (
     ANNOUNCE_REFRESH_S,
@@ -30,6 +31,7 @@ from .model import (
     LinkEnd,
     Settings,
 )
+from .ports import KnownPorts, PortsByNode, own_addresses
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
 _BOUNDS = {
@@ -44,13 +46,13 @@ _BOUNDS = {
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 
-def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None = None) -> list[Finding]:
+def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[Finding]:
     """Return everything that is wrong with settings, in the order in which a person would fix it.
 
     :param ports_by_node: the network ports of each gateway whose ports are known, by node id; what concerns the
         ports of another one is not checked.
     """
-    now = {node: {str(port["name"]): port for port in ports} for node, ports in (ports_by_node or {}).items()}
+    now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
     known = interfaces_rules.overlaid(settings, now)
     return [
         *_check_nodes(settings),
@@ -155,7 +157,7 @@ def _no_port(field: str) -> Finding:
     return Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), field)
 
 
-def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_virtual_ip_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     for at, vip in enumerate(settings.virtual_ips):
         for node in settings.nodes:
             if node.node_id not in known or not PORT_NAME.fullmatch(vip.port):
@@ -269,7 +271,7 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
         )
 
 
-def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = {node.node_id: node.name for node in settings.nodes}
     for link in settings.links:
         for node_id, end in link.ends.items():
@@ -279,7 +281,7 @@ def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]
                 yield from _check_end_port(known[node_id], name, end, where)
 
 
-def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list[Finding]:
+def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> list[Finding]:
     """Return what is wrong with one end of a link on a gateway that has not joined yet.
 
     :param name: the display name.
@@ -290,10 +292,10 @@ def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list
         return [_no_port(f"{where}.port")]
     if fault := address_fault(end.address):
         return [bad_address(end.address, fault, f"{where}.address")]
-    return list(_check_end_port({str(port["name"]): port for port in ports}, name, end, where))
+    return list(_check_end_port({port["name"]: port for port in ports}, name, end, where))
 
 
-def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
+def _check_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
         yield Finding(
@@ -345,7 +347,7 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
                 )
 
 
-def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     for ports in known.values():
         for port in ports.values():
@@ -415,7 +417,7 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
         yield Finding(
@@ -456,13 +458,11 @@ def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]
             yield from _check_on_link(settings, known, address, where)
 
 
-def _is_own(address: Address, known: Mapping[str, Mapping[str, Port]]) -> bool:
+def _is_own(address: Address, known: KnownPorts) -> bool:
     return any(own.ip == address for ports in known.values() for port in ports.values() for own in own_addresses(port))
 
 
-def _check_on_link(
-    settings: Settings, known: Mapping[str, Mapping[str, Port]], address: Address, where: str
-) -> Iterator[Finding]:
+def _check_on_link(settings: Settings, known: KnownPorts, address: Address, where: str) -> Iterator[Finding]:
     if any(address in vip.address.network for vip in settings.virtual_ips):
         return
     for node in settings.nodes:

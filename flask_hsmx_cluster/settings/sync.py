@@ -7,97 +7,108 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 from uuid import uuid4
 
 from .. import user
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.store.revision_log import Origin
-from ..agent.store.store import PeerInfo
+from ..agent.store.store import NodeStore, PeerInfo
+from ..core.health.ports import PortJson
+from ..core.health.status import PeerStatus
+from ..core.rpc.dispatch import handles
+from ..core.settings.json_form import OfferJson, SettingsJson
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat import topology
-from ..interfaces.own_addresses import check_new
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s, wall_time
 from ..networks.config import Alias, Network
 from ..networks.rules import entries
 from ..notify.rules import check_peer
 from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC, routes_between
-from ..preflight import address_conflicts, checks
+from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
+from ..preflight import address_conflicts
 from ..sentence import Sentence
-from . import revisions, rules
-from .addressing import own_addresses
+from . import api, revisions, rules
 from .credentials import with_stored_credentials
 from .differences import as_they_are
 from .model import Settings, from_dict, to_dict
+from .peer_api import (
+    AbortRevision,
+    Acknowledgement,
+    ApplyRevision,
+    OriginJson,
+    PrepareRevision,
+    SyncRevisions,
+    SyncState,
+)
+from .ports import PortsByNode, own_addresses
+from .preflight import check_http
 from .revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
 
 log = logging.getLogger(__name__)
-#: A change waits for the peer at most this long, s; building frames there takes most of it.
-CHANGE_TIMEOUT_S = 12.0
 #: A revision that the peer prepared but never applied may be overridden after this time, s.
 PREPARED_LIFETIME_S = 30.0
 #: Maximum interval between synchronisations, s, even if nothing has changed.
 SYNC_INTERVAL_S = 30.0
 #: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
-UNDELIVERED_S = 15.0
-#: Network interfaces by node id.
-Ports = Mapping[str, Sequence[Mapping[str, Any]]]
+UNDELIVERED_ALARM_DELAY_S = 15.0
 
 
 class SettingsSync:
     """Changes settings on both gateways, and brings them together after an absence."""
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC) -> None:
+    def __init__(
+        self, cluster: Cluster, store: NodeStore, heartbeat: HeartbeatService, config: AgentConfig, rpc: PeerRPC
+    ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
         #: Each checks what must be reachable over changed links. It takes their routes by kind, and the peer's name.
         self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
         self._peer_differs = False
-        self._refused_before = ""
+        self._last_refusal = ""
         #: Why a gateway cannot apply its peer's settings; None if no reason is known.
         self.unfit: ChecksFailed | None = None
         #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
-        #: Whether a revision is the way back of a trial, which either gateway may bring.
-        self.is_way_back: Callable[[Revision], bool] = lambda _revision: False
-        rpc.handle("prepare", self._on_prepare)
-        rpc.handle("apply", self._on_apply)
-        rpc.handle("abort", self._on_abort)
-        rpc.handle("sync", self._on_sync)
+        #: Whether a revision is the rollback of a trial, which either gateway may send.
+        self.is_rollback: Callable[[Revision], bool] = lambda _revision: False
 
     # -- changing ---------------------------------------------------------------------------------------------
 
     def propose(
-        self, settings: Settings, base_revision: int, drafted: Callable[[Revision, Settings], None] | None = None
-    ) -> dict[str, Any]:
+        self, settings: Settings, base_revision: int, on_drafted: Callable[[Revision, Settings], None] | None = None
+    ) -> api.SaveResult:
         """Put new settings in force on both gateways, or here alone while the other is absent.
 
         :param base_revision: number of the revision that they were edited from.
-        :param drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
+        :param on_drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
         """
         with self._cluster.change():
             revision_state = self._cluster.require_revision_state()
             present = revision_state.applied.settings
-            ports = self.demand_valid(revision_state, settings, base_revision)
+            ports = self.validate(revision_state, settings, base_revision)
             if settings == present:
                 return {
                     "revision": revision_state.applied.number,
                     "delivered": not self.pending(revision_state),
                     "unprobed": 0,
                 }
-            left = address_conflicts.unprobed(_new_entries(settings, present))
+            unprobed = address_conflicts.unprobed(_new_entries(settings, present))
             revision = self._draft(revision_state, settings)
-            if drafted:
-                drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
-            return {**self._change_to(revision), "unprobed": left}
+            if on_drafted:
+                on_drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
+            return {"revision": revision.number, "delivered": self._commit(revision), "unprobed": unprobed}
 
-    def demand_valid(
+    def validate(
         self, revision_state: RevisionState, settings: Settings, base_revision: int, probe: bool = True
-    ) -> Ports:
+    ) -> PortsByNode:
         """Raise unless the settings can follow those in force. Return the ports that they were checked against.
 
         :param probe: also ask the peer, and try new addresses and links.
@@ -121,7 +132,7 @@ class SettingsSync:
             )
         if settings == present:
             return {}
-        if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
+        if settings.cluster_id != present.cluster_id or _node_ids(settings) != _node_ids(present):
             raise ChecksFailed(
                 [
                     Finding(
@@ -133,8 +144,8 @@ class SettingsSync:
             )
         return self._check(settings, present, probe)
 
-    def take_way_back(self, revision: Revision, alone: bool) -> None:
-        """Put the way back of a trial in force. It is not checked, and the peer cannot refuse it.
+    def roll_back(self, revision: Revision, alone: bool) -> None:
+        """Apply the rollback revision of a trial. It is not checked, and the peer cannot refuse it.
 
         :param alone: the peer does not answer; it reverts on its own.
         """
@@ -142,24 +153,24 @@ class SettingsSync:
         with cluster.change():
             if not alone and cluster.require_revision_state().applied.digest == revision.parent:
                 with suppress(ClusterError):
-                    self._change_to(revision)
+                    self._commit(revision)
             with cluster.state_lock:
-                revision_state = self._without_stale(cluster.require_revision_state())
+                revision_state = self._drop_expired(cluster.require_revision_state())
                 # The peer may be saving a later revision at this moment, which ends the trial.
                 if revision_state.applied.digest == revision.parent and revision_state.prepared in (None, revision):
                     reverted = revisions.apply(replace(revision_state, prepared=revision), revision.digest)
                     cluster.apply_settings(replace(reverted, conflict=revision_state.conflict))
 
-    def resolve(self, keep: str) -> dict[str, Any]:
-        """End a conflict.
-
-        :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for the other's.
-        """
+    @handles(api.ResolveConflict)
+    def resolve_conflict(self, request: api.ResolveConflict) -> api.ResolvedConflict:
+        """Save one of the two conflicting settings as a new revision."""
         with self._cluster.change():
             revision_state = self._cluster.require_revision_state()
-            settings = revisions.chosen(revision_state, keep, self._cluster.node_id)
+            settings = revisions.chosen(revision_state, request.keep, self._cluster.node_id)
             self._check(settings, revision_state.applied.settings)
-            return self._change_to(self._draft(revision_state, settings, overrules=revision_state.conflict))
+            revision = self._draft(revision_state, settings, overrules=revision_state.conflict)
+            self._commit(revision)
+            return {"revision": revision.number}
 
     def pending(self, revision_state: RevisionState) -> bool:
         """Whether the peer has yet to take over the settings in force here."""
@@ -167,50 +178,50 @@ class SettingsSync:
 
     def _draft(self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None) -> Revision:
         cluster = self._cluster
-        name = cluster.config.node_name
+        name = self._config.node_name
         return revisions.draft(
             revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
         )
 
-    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> Ports:
+    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> PortsByNode:
         """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
         cluster = self._cluster
-        other = cluster.store.peer()
-        if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
+        peer_info = self._store.peer()
+        if settings.peer_of(cluster.node_id) and peer_info is not None and peer_info.protocol < settings.protocol:
             # The peer would drop the unknown fields, and then refuse the signature.
-            text = Sentence("%(name)s has an older version that does not know all of these settings.", name=other.name)
-            raise ChecksFailed(
-                check_peer(settings, other.name, other.protocol)
-                or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=other.name))]
+            text = Sentence(
+                "%(name)s has an older version that does not know all of these settings.", name=peer_info.name
             )
-        ports = {cluster.node_id: cluster.heartbeat.ports()}
+            raise ChecksFailed(
+                check_peer(settings, peer_info.name, peer_info.protocol)
+                or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=peer_info.name))]
+            )
+        ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
-        there = False
         if peer is not None and probe:
-            self._let_in(_addresses(settings, peer.node_id))
-            try:
-                reply = self._rpc.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
-                ports[peer.node_id] = [dict(port) for port in checks.ports_from(reply["ports"])]
-                there = True
-            except (PeerUnavailable, ValueError, KeyError):
-                pass  # it checks for itself when the settings reach it
+            self._admit(_link_addresses(settings, peer.node_id))
+            request = api.ReportPorts(expect=_link_addresses(settings, cluster.node_id))
+            with suppress(PeerUnavailable, UnreadableReply):  # it checks for itself when the settings reach it
+                ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
         findings = rules.check(settings, ports) + rules.missing(settings)
         if probe and not any(finding.blocking for finding in findings):
-            findings += self._try_out(settings, present, ports, other if there else None)
+            findings += self._probe_changes(
+                settings, present, ports, peer_info if peer and peer.node_id in ports else None
+            )
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
         return ports
 
-    def _let_in(self, addresses: list[str]) -> None:
+    def _admit(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
         for listener in self._cluster.address_listeners:
             listener.expect_addresses(addresses)
 
-    def _try_out(
+    def _probe_changes(
         self,
         settings: Settings,
         present: Settings,
-        ports: Ports,
+        ports: PortsByNode,
         peer: PeerInfo | None,
     ) -> Iterator[Finding]:
         """Probe new ports, links and addresses.
@@ -218,47 +229,53 @@ class SettingsSync:
         :param ports: the gateways' ports as far as they are known, by node id.
         :param peer: the peer, if it answers now.
         """
-        own = self._cluster.node_id
+        node_id = self._cluster.node_id
         yield from address_conflicts.check_new_ports(settings, present, ports)
         if peer is not None:
-            former = routes_between(present, own, peer.node_id)
-            routes = routes_between(settings, own, peer.node_id)
-            there = {
-                str(address.ip) for of_node in ports.values() for port in of_node for address in own_addresses(port)
+            former = routes_between(present, node_id, peer.node_id)
+            routes = routes_between(settings, node_id, peer.node_id)
+            configured = {
+                str(address.ip)
+                for node_ports in ports.values()
+                for port in node_ports
+                for address in own_addresses(port)
             }
             # An own address that these very settings bring is not there yet, and cannot be tried.
             changed = {
                 kind: route
                 for kind, route in routes.items()
-                if former.get(kind) != route and {route.local, route.remote} <= there
+                if former.get(kind) != route and {route.local, route.remote} <= configured
             }
-            yield from checks.check_http(changed, peer)
+            yield from check_http(changed, peer)
             for check in self.link_checks:
                 yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
         new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
-        macs = {str(port["mac"]) for found in ports.values() for port in found}
+        macs = {port["mac"] for found in ports.values() for port in found}
         macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
             """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
-            return [mac for mac in self._cluster.heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
+            return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
 
         def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-            found = self._cluster.heartbeat.probe_addresses(wanted)
-            return {place: [mac for mac in answered if mac not in macs] for place, answered in found.items()}
+            replies = self._heartbeat.probe_addresses(wanted)
+            return {place: [mac for mac in responders if mac not in macs] for place, responders in replies.items()}
 
         yield from address_conflicts.check_virtual_ips(new, probe)
-        other = self._cluster.require_revision_state().there
-        yield from check_new(settings, present, other.settings if other else present, ports, probe)
+        peer_revision = self._cluster.require_revision_state().there
+        yield from address_conflicts.check_own_addresses(
+            settings, present, peer_revision.settings if peer_revision else present, ports, probe
+        )
         yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
 
-    def _change_to(self, revision: Revision) -> dict[str, Any]:
+    def _commit(self, revision: Revision) -> bool:
+        """Run the two-phase commit, and return whether no gateway lacks the revision."""
         cluster = self._cluster
         digest = revision.digest
         with cluster.state_lock:
-            revision_state = self._without_stale(cluster.require_revision_state())
-            cluster.store.save_revision_state(revisions.prepare(revision_state, revision))
+            revision_state = self._drop_expired(cluster.require_revision_state())
+            self._store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
             reached = cluster.has_peer(revision_state) and self._prepare_on_peer(revision)
             with cluster.state_lock:
@@ -266,7 +283,7 @@ class SettingsSync:
         except BaseException:
             self._abort(digest)
             raise
-        cluster.store.record(
+        self._store.record(
             "settings",
             "info",
             Sentence(
@@ -275,13 +292,12 @@ class SettingsSync:
                 author_name=revision.author_name,
             ),
         )
-        delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(revision_state)
-        return {"revision": revision.number, "delivered": delivered}
+        return (reached and self._apply_on_peer(digest)) or not cluster.has_peer(revision_state)
 
     def _prepare_on_peer(self, revision: Revision) -> bool:
         """Prepare on the peer; False if it is absent."""
         try:
-            self._rpc.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
+            self._rpc.send(PrepareRevision(revision=revision.to_dict()))
         except PeerUnavailable as error:
             log.info("The other gateway is absent, it gets the settings later: %s", error.message)
             return False
@@ -289,9 +305,9 @@ class SettingsSync:
 
     def _apply_on_peer(self, digest: str) -> bool:
         try:
-            self._rpc.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
+            self._rpc.send(ApplyRevision(digest=digest))
         except ClusterError as error:
-            self._cluster.store.record(
+            self._store.record(
                 "settings_pending",
                 "warning",
                 Sentence("The other gateway has not applied the settings yet."),
@@ -300,7 +316,7 @@ class SettingsSync:
             return False
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            self._cluster.store.save_revision_state(revisions.confirmed(revision_state, digest))
+            self._store.save_revision_state(revisions.confirmed(revision_state, digest))
         return True
 
     def _abort(self, digest: str) -> None:
@@ -308,62 +324,66 @@ class SettingsSync:
             revision_state = self._cluster.revision_state()
             if revision_state is None:
                 return
-            self._cluster.store.save_revision_state(revisions.abort(revision_state, digest))
+            self._store.save_revision_state(revisions.abort(revision_state, digest))
             if not self._cluster.has_peer(revision_state):
                 return
         try:
-            self._rpc.ask("abort", timeout_s=2.0, digest=digest)
+            self._rpc.send(AbortRevision(digest=digest))
         except ClusterError as error:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
-    def _without_stale(self, revision_state: RevisionState) -> RevisionState:
+    def _drop_expired(self, revision_state: RevisionState) -> RevisionState:
         """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
         return revisions.drop_prepared(revision_state) if stale else revision_state
 
     # -- answering --------------------------------------------------------------------------------------------
 
-    def _on_prepare(self, sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(PrepareRevision)
+    def prepare_revision(self, request: PrepareRevision) -> Acknowledgement:
         cluster = self._cluster
-        revision = Revision.from_dict(arguments.get("revision"))
-        revision.verify(cluster.store.keys())
-        if revision.author != sender and not self.is_way_back(revision):
+        revision = Revision.from_dict(request.revision)
+        revision.verify(self._store.keys())
+        if revision.author != request.sender and not self.is_rollback(revision):
             raise RevisionRefused(
                 "malformed", Sentence("A new settings revision must come from the gateway that made it.")
             )
         with cluster.state_lock:
-            prepared = revisions.prepare(self._without_stale(cluster.require_revision_state()), revision)
-            self._check_here(revision.settings)
-            cluster.store.save_revision_state(prepared)
-            self._let_in([])
+            prepared = revisions.prepare(self._drop_expired(cluster.require_revision_state()), revision)
+            self._check_locally(revision.settings)
+            self._store.save_revision_state(prepared)
+            self._admit([])
             self._prepared_at = boot_time_s()
-        cluster.heartbeat.expect_settings()
+        self._heartbeat.expect_settings()
         return {"prepared": True}
 
-    def _on_apply(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(ApplyRevision)
+    def apply_revision(self, request: ApplyRevision) -> Acknowledgement:
         cluster = self._cluster
-        digest = str(arguments.get("digest"))
+        digest = request.digest
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
             applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
             if applied.applied is revision_state.applied:
-                cluster.store.save_revision_state(applied)
+                self._store.save_revision_state(applied)
                 return {"applied": True}
             cluster.apply_settings(applied)
-        self._note_arrival(applied.applied)
+        self._record_arrival(applied.applied)
         return {"applied": True}
 
-    def _on_abort(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(AbortRevision)
+    def abort_revision(self, request: AbortRevision) -> Acknowledgement:
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            self._cluster.store.save_revision_state(revisions.abort(revision_state, str(arguments.get("digest"))))
+            self._store.save_revision_state(revisions.abort(revision_state, request.digest))
         return {"aborted": True}
 
-    def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        self._merge(arguments)
+    @handles(SyncRevisions)
+    def sync_revisions(self, request: SyncRevisions) -> SyncState:
+        self._merge(request.offer, request.role, request.origin)
         if self.unfit is None:  # the exchange goes both ways, so this gateway need not begin another
             self._synced_at = boot_time_s()
-        return self._offer()
+        return self._sync_state()
 
     # -- delivering -------------------------------------------------------------------------------------------
 
@@ -379,48 +399,50 @@ class SettingsSync:
         self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
 
     def deliver(self) -> str:
-        """Bring the peer's settings and ours together; a periodic job. Returns its result in words."""
+        """Bring the peer's settings and ours together; a periodic job. Return a description of the result."""
         try:
             result = self._deliver()
         except ClusterError as error:
-            self._note_failure(error)
+            self._record_failure(error)
             outcome = "the other gateway is absent" if isinstance(error, PeerUnavailable) else "refused"
             return f"{outcome}: {error.message}"
         self.undelivered = self._failing_since = None
         return result
 
-    def _note_failure(self, error: ClusterError) -> None:
+    def _record_failure(self, error: ClusterError) -> None:
         """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
         revision_state = self._cluster.revision_state()
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+        peer = self._heartbeat.snapshot()["peer"]
         now = boot_time_s()
-        lack = self._lack(revision_state, peer) if revision_state and peer and not self.unfit else None
-        if lack is None:
+        lag = self._describe_lag(revision_state, peer) if revision_state and peer and not self.unfit else None
+        if lag is None:
             self.undelivered = self._failing_since = None
             return
-        text, timeout_s = lack
+        text, timeout_s = lag
         if self._failing_since is None:
             self._failing_since = now
-        lasts = now - self._failing_since >= timeout_s
+        is_lasting = now - self._failing_since >= timeout_s
         self.undelivered = (
-            ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy) if lasts else None
+            ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy)
+            if is_lasting
+            else None
         )
 
-    def _lack(self, revision_state: RevisionState, peer: Mapping[str, Any]) -> tuple[str, float] | None:
+    def _describe_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
         """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
         mine = revision_state.applied.number
         theirs = peer["revision"]
         heard = peer["role"] != "unknown"
         if theirs > mine or (heard and theirs < mine):
-            name = self._cluster.config.node_name if theirs > mine else peer["name"]
+            name = self._config.node_name if theirs > mine else peer["name"]
             old, new = sorted((mine, theirs))
             return Sentence(
                 "The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
                 new=new,
                 name=name,
                 old=old,
-            ), UNDELIVERED_S
-        if heard and revision_state.pending:  # both were edited; or it has fetched them, and says so at its next turn
+            ), UNDELIVERED_ALARM_DELAY_S
+        if heard and revision_state.pending:  # both were edited, or the peer has them and has yet to confirm it
             return Sentence(
                 "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=mine
             ), 3 * SYNC_INTERVAL_S
@@ -435,13 +457,13 @@ class SettingsSync:
             self.unfit = None
             return "this gateway was replaced"
         now = boot_time_s()
-        if self._cluster.heartbeat.peer_revision() not in (None, revision_state.applied.number):
+        if self._heartbeat.peer_revision() not in (None, revision_state.applied.number):
             self._peer_differs = True
         if not (revision_state.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"
         try:
-            answer = self._rpc.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
-            verdict = self._merge(answer)
+            reply = self._rpc.send(SyncRevisions(**self._sync_state()))
+            verdict = self._merge(reply["offer"], reply["role"], reply.get("origin"))
         except Replaced:
             self._cluster.withdraw()
             return "this gateway was replaced"
@@ -454,20 +476,20 @@ class SettingsSync:
         self.unfit = None
         return verdict.value
 
-    def _offer(self) -> dict[str, Any]:
-        cluster = self._cluster
+    def _sync_state(self) -> SyncState:
         revision_state = self._cluster.require_revision_state()
-        origin = vars(cluster.store.revisions.origin(revision_state.applied.digest))
-        return {"offer": revisions.offer(revision_state).to_dict(), "role": cluster.role(), "origin": origin}
+        origin = self._store.revisions.origin(revision_state.applied.digest)
+        return {
+            "offer": revisions.offer(revision_state).to_dict(),
+            "role": self._cluster.role(),
+            "origin": {"user": origin.user, "automatic": origin.automatic},
+        }
 
-    def _merge(self, message: Mapping[str, Any]) -> OfferVerdict:
+    def _merge(self, offer: OfferJson, peer_role: str, peer_origin: OriginJson | None) -> OfferVerdict:
         cluster = self._cluster
-        peer_role = message.get("role")
-        origin = _origin(message.get("origin"))
-        theirs = Offer.from_dict(
-            message.get("offer"), cluster.store.keys(), known=cluster.require_revision_state().applied
-        )
-        if cluster.node_id not in _ids(theirs.applied.settings):
+        origin = Origin(**(peer_origin or {}))
+        theirs = Offer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
+        if cluster.node_id not in _node_ids(theirs.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
         leading = None
@@ -477,41 +499,39 @@ class SettingsSync:
             revision_state = cluster.require_revision_state()
             merged, verdict = revisions.merge(revision_state, theirs, leading)
             if merged.applied != revision_state.applied:
-                self._check_here(merged.applied.settings)
+                self._check_locally(merged.applied.settings)
                 cluster.apply_settings(merged)
             elif merged != revision_state:
-                cluster.store.save_revision_state(merged)
+                self._store.save_revision_state(merged)
         with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
-            cluster.store.revisions.note_origin(theirs.applied.digest, origin)
+            self._store.revisions.note_origin(theirs.applied.digest, origin)
         if merged.applied != revision_state.applied:
             with user.acting(origin.user):
-                self._note_arrival(merged.applied)
+                self._record_arrival(merged.applied)
         if merged.conflict is not None and revision_state.conflict is None:
-            self._note_conflict(merged)
+            self._record_conflict(merged)
         return verdict
 
-    def _check_here(self, settings: Settings) -> None:
-        """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Noted once for each reason."""
+    def _check_locally(self, settings: Settings) -> None:
+        """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Each reason is recorded once."""
         cluster = self._cluster
-        findings = [
-            item for item in rules.check(settings, {cluster.node_id: cluster.heartbeat.ports()}) if item.blocking
-        ]
+        findings = [item for item in rules.check(settings, {cluster.node_id: self._heartbeat.ports()}) if item.blocking]
         text = findings[0].text if findings else ""
-        if findings and text != self._refused_before:
-            cluster.store.record(
+        if findings and text != self._last_refusal:
+            self._store.record(
                 "settings_refused",
                 "warning",
                 Sentence("New settings do not fit this gateway."),
                 [item.text for item in findings],
             )
-        self._refused_before = text
+        self._last_refusal = text
         if findings:
             raise ChecksFailed(
-                findings, Sentence("On %(node_name)s: %(text)s", node_name=cluster.config.node_name, text=text)
+                findings, Sentence("On %(node_name)s: %(text)s", node_name=self._config.node_name, text=text)
             )
 
-    def _note_arrival(self, revision: Revision) -> None:
-        self._cluster.store.record(
+    def _record_arrival(self, revision: Revision) -> None:
+        self._store.record(
             "settings",
             "info",
             Sentence(
@@ -521,9 +541,9 @@ class SettingsSync:
             ),
         )
 
-    def _note_conflict(self, revision_state: RevisionState) -> None:
+    def _record_conflict(self, revision_state: RevisionState) -> None:
         other = revision_state.conflict or revision_state.applied
-        self._cluster.store.record(
+        self._store.record(
             "settings_conflict",
             "warning",
             Sentence("Both gateways were edited while they could not reach each other. Choose which settings to keep."),
@@ -542,29 +562,24 @@ class SettingsSync:
         )
 
 
-def _origin(data: object) -> Origin:
-    """Return who made the peer's revision. Version 0.1 does not say."""
-    return Origin(user.cleaned(data.get("user")), data.get("automatic") is True) if isinstance(data, dict) else Origin()
-
-
 def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
     """Return networks and aliases whose address is not shared yet on their port, each with its place."""
     known = {(entry.address.ip, entry.port) for entry in topology.shared_of(present)}
     return [(where, entry) for where, entry in entries(settings) if (entry.address.ip, entry.port) not in known]
 
 
-def _addresses(settings: Settings, node_id: str) -> list[str]:
+def _link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's own addresses on the links."""
     return [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
 
 
-def _ids(settings: Settings) -> set[str]:
+def _node_ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
 
 
 def filled(
-    data: dict[str, Any], present: Settings | None, node_id: str, name: str, former_id: str = "self"
-) -> dict[str, Any]:
+    data: SettingsJson, present: Settings | None, node_id: str, name: str, former_id: str = "self"
+) -> SettingsJson:
     """Return settings in dict form with ids, this gateway's name and stored passwords filled in.
 
     :param present: those in force.
@@ -573,19 +588,19 @@ def filled(
     :raises ChecksFailed: they are malformed.
     """
     own = {"": node_id, "self": node_id, former_id: node_id}
-    found = with_stored_credentials(copy.deepcopy(data), present)
+    settings = with_stored_credentials(copy.deepcopy(data), present)
     try:
-        found["cluster_id"] = found.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
-        for node in found["nodes"]:
+        settings["cluster_id"] = settings.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
+        for node in settings["nodes"]:
             node["node_id"] = own.get(node["node_id"], node["node_id"])
             if node["node_id"] == node_id:
                 node["name"] = node.get("name") or name
-        for link in found["links"]:
+        for link in settings["links"]:
             link["ends"] = {own.get(key, key): end for key, end in link["ends"].items()}
-        advanced = found.get("advanced", {})
+        advanced = settings.get("advanced", {})
         if preferred := advanced.get("preferred"):
             advanced["preferred"] = own.get(preferred, preferred)
-        for entry in found.get("interfaces", []):
+        for entry in settings.get("interfaces", []):
             entry["addresses"] = {own.get(node, node): addresses for node, addresses in entry["addresses"].items()}
     except (KeyError, TypeError, AttributeError):
         raise ChecksFailed(
@@ -597,4 +612,4 @@ def filled(
                 )
             ]
         ) from None
-    return found
+    return settings

@@ -1,6 +1,6 @@
 """Settings on trial: the former settings return unless somebody confirms the new ones in time.
 
-The gateway that saves also drafts and signs the *way back*: the next revision, with the former settings. Both gateways
+The gateway that saves also drafts and signs the *rollback*: the next revision, with the former settings. Both gateways
 store it before the new settings apply. When the time is up, either of them can put it in force. They do not need each
 other for that, and if both do it, they hold the same revision and have no conflict.
 
@@ -25,14 +25,19 @@ from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
 from ..agent.store.revision_log import Origin
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm
+from ..core.health.status import TrialRevision
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import Moment, boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
-from ..values import Json, between, read
-from . import differences, revisions
+from ..values import between, read
+from . import api, differences, revisions
 from .model import CONFIRM_WITHIN_S, Settings, to_dict
+from .peer_api import SyncTrial, TrialJson, TrialOutcome
 from .revisions import Revision, RevisionState
 from .sync import SettingsSync
 
@@ -40,15 +45,14 @@ log = logging.getLogger(__name__)
 JOB = "unconfirmed settings"
 #: Period of the job during a trial, s.
 INTERVAL_S = 1.0
-ASK_TIMEOUT_S = 2.0
 #: Added to the time until the settings are in force on both gateways, s: applying them must not use it up.
-APPLYING_S = 30
+APPLY_GRACE_S = 30
 #: The passive gateway reverts this much later, s, so that the two do not both do it.
-PASSIVE_LAG_S = 2.0
+PASSIVE_DELAY_S = 2.0
 #: A starting agent tries this long to ask its peer before it reverts alone, s.
-STARTING_S = 10.0
+STARTUP_GRACE_S = 10.0
 #: The status reports a reverted revision for this long, s.
-REPORTED_S = 600.0
+MAX_REPORT_AGE_S = 600.0
 
 
 @dataclass(frozen=True)
@@ -74,12 +78,18 @@ class Trial:
     def number(self) -> int:
         return self.way_back.number - 1
 
-    def to_dict(self) -> Json:
-        return {**vars(self), "way_back": self.way_back.to_dict()}
+    def to_dict(self) -> TrialJson:
+        return {
+            "way_back": self.way_back.to_dict(),
+            "within_s": self.within_s,
+            "user": self.user,
+            "confirmed": self.confirmed,
+            "confirmed_by": self.confirmed_by,
+        }
 
 
 @dataclass(frozen=True)
-class _Held:
+class _TrialState:
     """A trial on this gateway.
 
     :param on_both: the peer has stored it, too.
@@ -94,134 +104,158 @@ class _Held:
     def left_s(self) -> float:
         """Return the remaining time. After a reboot it comes from the wall clock, which may have been set back."""
         left_s = self.until.left_s()
-        return left_s if left_s <= self.trial.within_s + APPLYING_S else -math.inf
+        return left_s if left_s <= self.trial.within_s + APPLY_GRACE_S else -math.inf
 
 
 class Trials(Manager):
     """Saves settings on trial, and confirms or reverts them together with the peer.
 
-    :param soon: runs a job now.
+    :param wake: runs a job now.
     """
 
     URGENT_JOBS = (JOB,)
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        sync: SettingsSync,
+        wake: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
         self._rpc = rpc
         self._sync = sync
-        self._soon = soon
+        self._wake = wake
         self._lock = threading.RLock()  # never held while the peer is asked
         self._started_at = boot_time_s()
-        self._shared: Trial | None = None  # the trial as the peer knows it
-        self._failure: ClusterError | None = None  # why the way back could not be taken
-        self._moves: tuple[str, dict[str, str]] = "", {}
-        self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
-        for text in cluster.store.revisions.trials():
+        self._peer_trial: Trial | None = None  # the trial as the peer knows it
+        self._failure: ClusterError | None = None  # why the rollback failed
+        self._cached_moves: tuple[str, dict[str, str]] = "", {}
+        self._states: dict[str, _TrialState] = {}  # by digest; replaced, never changed, once threads run
+        for text in self._store.revisions.trials():
             try:
                 data = json.loads(text)
-                held = _Held(read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"])
-                held.left_s()
-                self._held[held.trial.digest] = held
+                state = _TrialState(
+                    read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"]
+                )
+                state.left_s()
+                self._states[state.trial.digest] = state
             except (ClusterError, ValueError, KeyError, TypeError):
                 log.error("Stored unconfirmed settings cannot be read: this gateway does not revert them")
-        sync.is_way_back = lambda revision: any(held.trial.way_back == revision for held in self._held.values())
-        rpc.handle("trial", self._on_trial)
+        sync.is_rollback = lambda revision: any(state.trial.way_back == revision for state in self._states.values())
 
     def periodic_jobs(self) -> Periodic:
         # A failed attempt may have moved the addresses back and forth, so it is not repeated every second.
-        return {JOB: (lambda: INTERVAL_S if self._unsettled() and not self._failure else DORMANT_S, self._look)}
+        return {JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_S, self._run_job)}
 
     def alarms(self) -> Iterator[Alarm]:
-        if (failure := self._failure) and self._open():
+        if (failure := self._failure) and self._open_trial():
             text = Sentence("The unconfirmed settings cannot be undone: %(why)s", why=failure.message)
             yield Alarm("settings_not_reverted", "critical", text, failure.remedy)
 
-    def status(self) -> Json:
+    @handles(api.GetTrial)
+    def get_trial(self) -> api.TrialStatus:
         """Return the revision that waits for its confirmation, and the one that has just been reverted."""
-        found: Json = {"unconfirmed": None, "reverted": None}
+        status: api.TrialStatus = {"unconfirmed": None, "reverted": None}
         revision_state = self._cluster.revision_state()
-        for held in self._held.values():
-            trial = held.trial
-            numbers = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
-            if revision_state and held is self._open():
-                left_s = round(min(max(held.left_s(), 0.0), trial.within_s), 1)
-                on_both = held.on_both or not self._cluster.has_peer(revision_state)
-                found["unconfirmed"] = {
+        for state in self._states.values():
+            trial = state.trial
+            numbers: TrialRevision = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
+            if revision_state and state is self._open_trial():
+                left_s = round(min(max(state.left_s(), 0.0), trial.within_s), 1)
+                on_both = state.on_both or not self._cluster.has_peer(revision_state)
+                status["unconfirmed"] = {
                     **numbers,
                     "left_s": left_s,
                     "within_s": trial.within_s,
                     "on_both": on_both,
-                    "moves_back": self._moves_back(revision_state, trial),
+                    "moves_back": self._rollback_moves(revision_state, trial),
                 }
             elif (
                 revision_state
                 and revision_state.applied.digest == trial.way_back.digest
-                and held.left_s() > -REPORTED_S
+                and state.left_s() > -MAX_REPORT_AGE_S
             ):
-                found["reverted"] = numbers
-        return found
+                status["reverted"] = numbers
+        return status
 
-    def _moves_back(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
+    def _rollback_moves(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
         """Return the addresses that go if the trial is reverted. Every poll asks, and there may be many aliases."""
-        if self._moves[0] != trial.digest:
-            back = differences.moves(to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings))
-            self._moves = trial.digest, back
-        return self._moves[1]
+        if self._cached_moves[0] != trial.digest:
+            moves = differences.moves(to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings))
+            self._cached_moves = trial.digest, moves
+        return self._cached_moves[1]
 
     # -- operators --------------------------------------------------------------------------------------------
 
-    def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> Json:
+    def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> api.SaveResult:
         """Save settings on trial, or for good if ``within_s`` is None."""
         if within_s is None:
-            answer = self._sync.propose(settings, base_revision)
-            if self._open():  # the same settings as those on trial
-                self.confirm()
-            return answer
-        answer = self._sync.propose(settings, base_revision, partial(self._begin, within_s))
-        if answer["revision"] != base_revision and (held := self._open()):
-            self._tell(self._update(held.trial, within_s))
-        return {**answer, "unconfirmed": self.status()["unconfirmed"]}
+            result = self._sync.propose(settings, base_revision)
+            if self._open_trial():  # the same settings as those on trial
+                self.confirm_settings(api.ConfirmSettings())
+            return result
+        result = self._sync.propose(settings, base_revision, partial(self._begin, within_s))
+        if result["revision"] != base_revision and (state := self._open_trial()):
+            self._sync_with_peer(self._update(state.trial, within_s))
+        return {**result, "unconfirmed": self.get_trial()["unconfirmed"]}
 
-    def confirm(self, number: int | None = None) -> Json:
-        """Keep the settings on trial. Repeating it changes nothing, and neither does it for settings saved for good.
-
-        :param number: the revision that the operator means; None: the one in force.
-        """
+    @handles(api.ConfirmSettings)
+    def confirm_settings(self, request: api.ConfirmSettings) -> api.SaveResult:
+        """Keep the settings on trial. Nothing changes if they are confirmed already, or were saved for good."""
+        number = request.revision
         with self._lock:
             revision_state = self._cluster.require_revision_state()
-            held = self._held.get(revision_state.applied.digest)
-            if held is None and number in (None, revision_state.applied.number) and not self._is_undone(revision_state):
+            state = self._states.get(revision_state.applied.digest)
+            if (
+                state is None
+                and number in (None, revision_state.applied.number)
+                and not self._is_undone(revision_state)
+            ):
                 return {"revision": revision_state.applied.number, "delivered": self._peer_agrees(revision_state)}
-            if held is None or number not in (None, held.trial.number) or (held is self._open() and held.left_s() <= 0):
-                raise self._not_waiting(number)
-            held = self._update(replace(held.trial, confirmed=True, confirmed_by=user.current()))
-        return {"revision": held.trial.number, "delivered": self._tell(held) is not None or not held.on_both}
+            if (
+                state is None
+                or number not in (None, state.trial.number)
+                or (state is self._open_trial() and state.left_s() <= 0)
+            ):
+                raise self._not_waiting_error(number)
+            state = self._update(replace(state.trial, confirmed=True, confirmed_by=user.current()))
+        return {
+            "revision": state.trial.number,
+            "delivered": self._sync_with_peer(state) is not None or not state.on_both,
+        }
 
     def _is_undone(self, revision_state: RevisionState) -> bool:
-        """Return whether the revision in force has undone a trial. Who confirms then must hear that it is too late."""
+        """Return whether the revision in force has undone a trial. A confirmation is then refused as too late."""
         applied = revision_state.applied
-        former = self._held.get(applied.parent)
-        by_hand = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
-        return bool(by_hand) or self._cluster.store.revisions.origin(applied.digest).automatic
+        former = self._states.get(applied.parent)
+        reverted_manually = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
+        return bool(reverted_manually) or self._store.revisions.origin(applied.digest).automatic
 
     def _peer_agrees(self, revision_state: RevisionState) -> bool:
         """Return whether the peer has the revision in force, and thus no later one on trial."""
         if not self._cluster.has_peer(revision_state):
             return True
-        return not revision_state.pending and self._cluster.heartbeat.peer_revision() in (
+        return not revision_state.pending and self._heartbeat.peer_revision() in (
             None,
             revision_state.applied.number,
         )
 
-    def revert(self, number: int | None = None) -> Json:
+    @handles(api.RevertSettings)
+    def revert_settings(self, request: api.RevertSettings) -> api.SaveResult:
         """Put the former settings back now, as an ordinary revision."""
-        held = self._open()
-        if held is None or number not in (None, held.trial.number):
-            raise self._not_waiting(number)
-        return self._sync.propose(held.trial.way_back.settings, held.trial.number)
+        number = request.revision
+        state = self._open_trial()
+        if state is None or number not in (None, state.trial.number):
+            raise self._not_waiting_error(number)
+        return self._sync.propose(state.trial.way_back.settings, state.trial.number)
 
-    def _not_waiting(self, number: int | None) -> RequestRefused:
-        status = self.status()
+    def _not_waiting_error(self, number: int | None) -> RequestRefused:
+        status = self.get_trial()
         late = status["reverted"] or status["unconfirmed"]
         if late and number in (None, late["revision"]):
             return RequestRefused(
@@ -237,15 +271,16 @@ class Trials(Manager):
 
     # -- state ------------------------------------------------------------------------------------------------
 
-    def _open(self) -> _Held | None:
+    def _open_trial(self) -> _TrialState | None:
         """Return the trial of the settings in force, unless they are confirmed."""
-        revision_state = self._cluster.revision_state() if self._held else None
-        held = self._held.get(revision_state.applied.digest) if revision_state else None
-        return held if held and not held.closed else None
+        revision_state = self._cluster.revision_state() if self._states else None
+        state = self._states.get(revision_state.applied.digest) if revision_state else None
+        return state if state and not state.closed else None
 
-    def _unsettled(self) -> bool:
+    def _has_work(self) -> bool:
         return any(
-            not held.closed or (held.trial != self._shared and held.left_s() > 0) for held in self._held.values()
+            not state.closed or (state.trial != self._peer_trial and state.left_s() > 0)
+            for state in self._states.values()
         )
 
     def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
@@ -253,127 +288,129 @@ class Trials(Manager):
         way_back = revisions.draft(
             RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
-        self._tell(self._update(Trial(way_back, within_s, user.current()), within_s + APPLYING_S))
+        self._sync_with_peer(self._update(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
 
-    def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _Held:
-        """Merge news about a trial. Its time only ever gets shorter, and a confirmation is final."""
+    def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _TrialState:
+        """Merge an update of a trial. Its time only ever gets shorter, and a confirmation is final."""
         with self._lock:
-            before = self._held.get(trial.digest)
-            held = before or _Held(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
-            if left_s is not None and left_s < held.left_s() - INTERVAL_S / 10:
-                held = replace(held, until=Moment.after(left_s))
-            confirms = trial.confirmed and not held.closed
-            held = replace(held, trial=trial, closed=True) if confirms else held
-            held = replace(held, on_both=held.on_both or on_both)
-            if held != before:
-                self._keep(held)
-                self._soon(JOB)
+            before = self._states.get(trial.digest)
+            state = before or _TrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
+            if left_s is not None and left_s < state.left_s() - INTERVAL_S / 10:
+                state = replace(state, until=Moment.after(left_s))
+            confirms = trial.confirmed and not state.closed
+            state = replace(state, trial=trial, closed=True) if confirms else state
+            state = replace(state, on_both=state.on_both or on_both)
+            if state != before:
+                self._save_state(state)
+                self._wake(JOB)
         if confirms:
             with user.acting(trial.confirmed_by):
-                self._cluster.store.record(
+                self._store.record(
                     "settings_confirmed", "info", Sentence("Settings revision %(n)s was confirmed.", n=trial.number)
                 )
-        return held
+        return state
 
-    def _keep(self, held: _Held) -> None:
-        """Store a trial. A new one drops all others but that of the settings in force: it may yet be refused."""
+    def _save_state(self, state: _TrialState) -> None:
+        """Store a trial. A new one may yet be refused, so that of the settings in force is kept. Others go."""
         with self._lock:
             applied = self._cluster.require_revision_state().applied.digest
-            known = held.trial.digest in self._held
-            kept = {key: entry for key, entry in self._held.items() if known or key == applied}
-            kept[held.trial.digest] = held
-            self._cluster.store.revisions.set_trials(
+            known = state.trial.digest in self._states
+            retained = {key: entry for key, entry in self._states.items() if known or key == applied}
+            retained[state.trial.digest] = state
+            self._store.revisions.set_trials(
                 [
                     json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
-                    for entry in kept.values()
+                    for entry in retained.values()
                 ]
             )
-            self._held = kept
+            self._states = retained
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
-    def _tell(self, held: _Held) -> Json | None:
+    def _sync_with_peer(self, state: _TrialState) -> TrialOutcome | None:
         """Exchange the state of a trial with the peer. Return its answer; None if it is absent, or too old."""
         try:
-            answer = self._rpc.ask("trial", ASK_TIMEOUT_S, trial=held.trial.to_dict(), left_s=max(held.left_s(), 0.0))
+            outcome = self._rpc.send(SyncTrial(trial=state.trial.to_dict(), left_s=max(state.left_s(), 0.0)))
         except ClusterError:
             return None
-        self._shared = trial = held.trial
-        if answer.get("confirmed") is True and not trial.confirmed:
-            self._shared = trial = replace(trial, confirmed=True, confirmed_by=user.cleaned(answer.get("confirmed_by")))
+        self._peer_trial = trial = state.trial
+        if outcome.get("confirmed") and not trial.confirmed:
+            self._peer_trial = trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
         self._update(trial, on_both=True)
-        return answer
+        return outcome
 
-    def _on_trial(self, _sender: str, arguments: Json) -> Json:
+    @handles(SyncTrial)
+    def sync_trial(self, request: SyncTrial) -> TrialOutcome:
         try:
-            trial = read(Trial, arguments["trial"])
-            left_s = min(max(float(arguments["left_s"]), 0.0), trial.within_s + APPLYING_S - 1)
-        except (ValueError, KeyError, TypeError):
+            trial = read(Trial, request.trial)
+        except ValueError:
             raise RequestRefused(Sentence("The other gateway's unconfirmed settings cannot be read.")) from None
-        trial.way_back.verify(self._cluster.store.keys())
+        left_s = min(max(request.left_s, 0.0), trial.within_s + APPLY_GRACE_S - 1)
+        trial.way_back.verify(self._store.keys())
         revision_state = self._cluster.require_revision_state()
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
-        self._shared = trial = self._update(trial, left_s, on_both=True).trial
+        self._peer_trial = trial = self._update(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
 
-    def _look(self) -> str:
+    def _run_job(self) -> str:
         try:
-            result = self._settle()
+            result = self._advance()
         except ClusterError as error:
             self._failure = error
             raise
         self._failure = None
         return result
 
-    def _settle(self) -> str:
+    def _advance(self) -> str:
         if self._cluster.revision_state() is None or self._cluster.replaced:
-            self._held = self._held if self._cluster.foreign else {}
+            self._states = self._states if self._cluster.foreign else {}
             return "not in a cluster"
-        for held in self._held.values():
-            if held.left_s() > 0 and held.trial != self._shared:
-                self._tell(held)
-        if (due := self._open()) and due.left_s() <= (0 if self._cluster.role() == "active" else -PASSIVE_LAG_S):
+        for state in self._states.values():
+            if state.left_s() > 0 and state.trial != self._peer_trial:
+                self._sync_with_peer(state)
+        if (due := self._open_trial()) and due.left_s() <= (
+            0 if self._cluster.role() == "active" else -PASSIVE_DELAY_S
+        ):
             self._expire(due)
-        for held in self._held.values():
-            self._close(held)
-        return "settings wait for their confirmation" if self._open() else "nothing waits"
+        for state in self._states.values():
+            self._close(state)
+        return "settings wait for their confirmation" if self._open_trial() else "nothing waits"
 
-    def _expire(self, held: _Held) -> None:
-        answer = self._tell(held)
-        if answer is None and held.on_both and self._peer_decides(held.trial):
+    def _expire(self, state: _TrialState) -> None:
+        outcome = self._sync_with_peer(state)
+        if outcome is None and state.on_both and self._peer_decides(state.trial):
             return
-        if answer and answer.get("ended") and not answer.get("reverted"):
-            self._keep(replace(held, closed=True))  # the peer has a later revision, which is on its way
-        elif self._open():
-            self._sync.take_way_back(held.trial.way_back, alone=answer is None and held.on_both)
+        if outcome and outcome.get("ended") and not outcome.get("reverted"):
+            self._save_state(replace(state, closed=True))  # the peer has a later revision, which is on its way
+        elif self._open_trial():
+            self._sync.roll_back(state.trial.way_back, alone=outcome is None and state.on_both)
 
     def _peer_decides(self, trial: Trial) -> bool:
         """Return whether to wait for a peer that cannot be asked, and may have the confirmation."""
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+        peer = self._heartbeat.snapshot()["peer"]
         if peer and peer["role"] == "active" and self._cluster.role() != "active":
             return bool(peer["revision"] == trial.number)  # its heartbeats show it when it reverts
-        return boot_time_s() - self._started_at < STARTING_S
+        return boot_time_s() - self._started_at < STARTUP_GRACE_S
 
-    def _close(self, held: _Held) -> None:
+    def _close(self, state: _TrialState) -> None:
         """Record the outcome of a trial whose revision is no longer in force, or has never been."""
         revision_state = self._cluster.require_revision_state()
-        trial = held.trial
-        store = self._cluster.store
+        trial = state.trial
         reverted = revision_state.knows(trial.way_back.digest)
         ended = trial.digest in revision_state.lineage or (
-            revision_state.applied.digest != trial.digest and held.left_s() <= 0
+            revision_state.applied.digest != trial.digest and state.left_s() <= 0
         )
         if reverted:
-            store.revisions.note_origin(trial.way_back.digest, Origin(automatic=True))
-        if held.closed or not ended:
+            self._store.revisions.note_origin(trial.way_back.digest, Origin(automatic=True))
+        if state.closed or not ended:
             return
-        self._keep(replace(held, closed=True))
+        self._save_state(replace(state, closed=True))
         if reverted:
-            store.record(
+            self._store.record(
                 "settings_reverted",
                 "warning",
                 Sentence(

@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from ..agent.config import AgentConfig
 from ..core.node.agent import Agent
+from ..services.config import ServicesConfig
 from .manager import UplinkManager
 from .tracer import Tracer
 
 
 def register(agent: Agent) -> None:
     if tracer := agent.find(Tracer):
-        agent.add(UplinkManager(agent.cluster, agent.rpc, tracer, agent.wake))
+        rules_follow_role = partial(_has_services_or_hooks, agent.config)
+        agent.add(
+            UplinkManager(agent.cluster, agent.store, agent.heartbeat, agent.rpc, tracer, rules_follow_role, agent.wake)
+        )
+
+
+def _has_services_or_hooks(config: AgentConfig) -> bool:
+    firmware = ServicesConfig.from_json(config.services) if config.services else ServicesConfig()
+    return bool(firmware.services or firmware.hooks)

@@ -4,30 +4,30 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
-from typing import Annotated, Any
+from collections.abc import Callable, Iterator
 
-from .. import values
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
+from ..core.rpc.dispatch import handles
 from ..decision.health import BETTER_AFTER_S
 from ..decision.model import Cause, CauseKind
-from ..errors import ClusterError, RequestRefused
+from ..errors import ClusterError
 from ..firewall.named_ports import left_behind, read_references
+from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import shared_by_port
 from ..linux.clock import boot_time_s
 from ..linux.injection import CannotInject
 from ..linux.virtual_mac import device_name
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..peer.rpc import PeerRPC
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
-from ..services.participant_config import stated_by
 from ..settings.model import Settings
 from .findings import alarm_of, describe_failure, describe_success, describe_unproven
 from .model import GuestPath, Step, Trace, paths_of
+from .peer_api import MAX_FAILING, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
 from .watch import PathReport, PathWatch
 
@@ -41,40 +41,39 @@ REPAIR_INTERVAL_S = 2.0
 RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * BETTER_AFTER_S
 #: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
 RUNS_PER_CYCLE = 3
-#: Paths traced in one run: those that are due, those with a failure, and those not yet traced in this role.
+#: Paths traced in one run: those that are due, and those not yet traced in this role.
 MAX_DUE = 4
-MAX_FAILING = 2
 MAX_UNTRACED = 32
 #: Services and hooks may need this long after a change of role, s.
 SETTLE_DELAY_S = 10.0
-#: The peer traces the failing paths before it answers, s.
-PEER_TIMEOUT_S = 8.0
-#: News is offered again after this time if the peer did not take it, s.
-NEWS_RETRY_INTERVAL_S = 30.0
-
-
-@dataclass(frozen=True)
-class Report:
-    """The request and the reply of the peer verb ``uplink``.
-
-    :param revision: of the settings that the paths belong to.
-    :param retrace: the keys of paths that the receiver traces before it answers.
-    """
-
-    revision: int
-    paths: tuple[PathReport, ...]
-    retrace: Annotated[tuple[str, ...], values.max_length(MAX_FAILING)] = ()
+#: New results are sent again after this time if the peer did not accept them, s.
+REPORT_RETRY_INTERVAL_S = 30.0
 
 
 class UplinkManager(Manager):
-    """:param soon: runs a job now."""
+    """Runs the tests, and compares their results with the peer's.
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, tracer: Tracer, soon: Callable[[str], None]) -> None:
+    :param rules_follow_role: returns whether the firmware has services or hooks, which may change firewall rules.
+    :param wake: runs a job now.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        tracer: Tracer,
+        rules_follow_role: Callable[[], bool],
+        wake: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
+        self._heartbeat = heartbeat
+        self._rules_follow_role = rules_follow_role
         self._rpc = rpc
         self._tracer = tracer
-        self._soon = soon
-        self.registry = AlarmRegistry(cluster.store.record)
+        self._wake = wake
+        self.registry = AlarmRegistry(store.record)
         self._lock = threading.Lock()  # held while paths are traced or changed, never while the peer is asked
         self._settings: Settings | None = None
         self._revision = 0
@@ -84,10 +83,9 @@ class UplinkManager(Manager):
         self._ports: tuple[str, ...] = ()
         self._carriers: dict[str, tuple[bool, float]] = {}  # by port, with the time of the observation
         self._problem: ClusterError | None = None
-        self._news_at = 0.0
+        self._next_report_at = 0.0
         self._checked_at = 0.0
         self._recovered_at = 0.0
-        rpc.handle("uplink", lambda _sender, request: self._answer(request))
 
     def periodic_jobs(self) -> Periodic:
         return {UPLINK_JOB: (self._period_s, self.check)}
@@ -121,7 +119,7 @@ class UplinkManager(Manager):
         worse = any(watch.is_worse_than_peer for watch in watches)
         if worse:
             self._recovered_at = boot_time_s() + RECOVERY_DELAY_S
-        self._cluster.heartbeat.report_health(Cause(CauseKind.NO_UPLINK), worse)
+        self._heartbeat.report_health(Cause(CauseKind.NO_UPLINK), worse)
         self.update_alarms()
         return f"{sum(watch.fault is not None for watch in watches)} of {len(watches)} networks fail"
 
@@ -138,7 +136,7 @@ class UplinkManager(Manager):
         revision_state = self._cluster.revision_state()
         is_current = role == self._role and (revision_state is None or revision_state.applied.number == self._revision)
         if not is_current or self._awaits_repair():
-            self._soon(UPLINK_JOB)
+            self._wake(UPLINK_JOB)
         if role != "passive":
             return
         if is_current:
@@ -210,8 +208,7 @@ class UplinkManager(Manager):
         self._revision = revision_state.applied.number if revision_state else 0
 
     def _adopt(self, settings: Settings) -> None:
-        firmware = stated_by(self._cluster)
-        rules_follow_role = bool(firmware.services or firmware.hooks)
+        rules_follow_role = self._rules_follow_role()
         watches = {}
         for path in paths_of(settings, self._cluster.node_id):
             watch = self._watches.get(path.key)
@@ -222,7 +219,7 @@ class UplinkManager(Manager):
         self._watches = watches
         self._ports = tuple(shared_by_port(settings))
         self._settings = settings
-        self._news_at = 0.0
+        self._next_report_at = 0.0
 
     def _next_watches(self) -> list[PathWatch]:
         watches = sorted(self._watches.values(), key=lambda watch: watch.traced_at or 0.0)
@@ -250,7 +247,7 @@ class UplinkManager(Manager):
         if Step.CARRIER in trace.failed and trace.uplink in self._ports:  # that has its own alarm, proof and cause
             trace = Trace()
         if self._cluster.role() != self._role:
-            self._soon(UPLINK_JOB)
+            self._wake(UPLINK_JOB)
             return
         had_failed = watch.failure is not None
         now = boot_time_s()
@@ -258,50 +255,45 @@ class UplinkManager(Manager):
             watch.rules_follow_role = _names_only_macvlan(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)
         if had_failed and watch.failure is None and trace.results and not active:
-            self._cluster.heartbeat.report_repair((watch.path.port, trace.uplink))
+            self._heartbeat.report_repair((watch.path.port, trace.uplink))
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
     def _consult_peer(self, faulty: list[PathWatch]) -> None:
         """Exchange what has worked, and have the peer trace the faulty paths."""
-        has_news = any(watch.has_news for watch in self._watches.values()) and boot_time_s() >= self._news_at
+        has_news = any(watch.has_news for watch in self._watches.values()) and boot_time_s() >= self._next_report_at
         if not faulty and not has_news:
             return
         reply = self._ask_peer(tuple(watch.path.key for watch in faulty))
         with self._lock:
-            reports = self._learn(reply) if reply else {}
+            reports = self._merge_peer_report(reply) if reply else {}
             for watch in faulty:
                 watch.compare(reports.get(watch.path.key))
 
-    def _ask_peer(self, retrace: tuple[str, ...]) -> Report | None:
-        if self._cluster.heartbeat.peer_revision() != self._revision:  # it is silent, or has other settings
+    def _ask_peer(self, retrace: tuple[str, ...]) -> UplinkReport | None:
+        if self._heartbeat.peer_revision() != self._revision:  # it is silent, or has other settings
             return None
         try:
-            request = values.write(self._report(retrace))
-            return values.read(Report, self._rpc.ask("uplink", PEER_TIMEOUT_S, report=request))
-        except (ClusterError, ValueError):  # an older version does not know the verb
-            self._news_at = boot_time_s() + NEWS_RETRY_INTERVAL_S
+            return self._rpc.send(ExchangeUplinkReports(report=self._report(retrace)))
+        except ClusterError:  # also from an older version, which does not know the request
+            self._next_report_at = boot_time_s() + REPORT_RETRY_INTERVAL_S
             return None
 
-    def _answer(self, arguments: Mapping[str, Any]) -> dict[str, Any]:
-        try:
-            request = values.read(Report, arguments.get("report"))
-        except ValueError:
-            raise RequestRefused(NOT_UNDERSTOOD) from None
+    @handles(ExchangeUplinkReports)
+    def exchange_uplink_reports(self, request: ExchangeUplinkReports) -> UplinkReport:
         with self._lock:
             self._follow_cluster()
-            self._learn(request)
-            for key in self._watches.keys() & request.retrace:
+            self._merge_peer_report(request.report)
+            for key in self._watches.keys() & request.report.retrace:
                 self._watches[key].note_peer_fault(boot_time_s())
                 self._trace(self._watches[key])
-            reply: dict[str, Any] = values.write(self._report())
-        return reply
+            return self._report()
 
-    def _report(self, retrace: tuple[str, ...] = ()) -> Report:
+    def _report(self, retrace: tuple[str, ...] = ()) -> UplinkReport:
         now = boot_time_s()
-        return Report(self._revision, tuple(watch.report(now) for watch in self._watches.values()), retrace)
+        return UplinkReport(self._revision, tuple(watch.report(now) for watch in self._watches.values()), retrace)
 
-    def _learn(self, report: Report) -> dict[str, PathReport]:
+    def _merge_peer_report(self, report: UplinkReport) -> dict[str, PathReport]:
         """Take the peer's report, and return its known paths by key."""
         if report.revision != self._revision:
             return {}

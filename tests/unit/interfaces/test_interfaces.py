@@ -23,9 +23,10 @@ from flask_hsmx_cluster.interfaces import edit
 from flask_hsmx_cluster.interfaces import rules as interfaces_rules
 from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
 from flask_hsmx_cluster.interfaces.edit import Row
-from flask_hsmx_cluster.interfaces.own_addresses import FILE, check_new
+from flask_hsmx_cluster.interfaces.own_addresses import FILE
 from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.preflight.address_conflicts import check_own_addresses
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.addressing import own_addresses
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
@@ -487,7 +488,7 @@ def test_an_address_of_a_gateway_that_is_away_is_not_taken(world: World, steps: 
 def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
     ports = {B: [port("wan0", "02:00:00:00:09:02", "junk", "203.0.113.4/29")]}
     wanted = having(own("wan0", "203.0.113.5/29 203.0.113.4/29"))
-    findings = list(check_new(wanted, GOOD, GOOD, ports, lambda *_: []))
+    findings = list(check_own_addresses(wanted, GOOD, GOOD, ports, lambda *_: []))
     assert [one.text for one in findings] == ["B still has 203.0.113.4 on wan0."]
 
 

@@ -11,8 +11,8 @@ from tests.unit.gateways import settings_of_one
 def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
     there = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
     monkeypatch.setattr(manager, "managers_of", lambda _settings: there)
-    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=from_dict(settings_of_one())))
-    interfaces = manager.InterfaceManager(SimpleNamespace(revision_state=lambda: revision_state))
+    settings = from_dict(settings_of_one())
+    interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))
     assert "manages lan0" in interfaces.watch()
     before = interfaces.registry.as_dicts(1e9)
     monkeypatch.setattr("flask_hsmx_cluster.agent.manager.boot_time_s", lambda: 1e9)
@@ -22,5 +22,5 @@ def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
     there.clear()
     assert interfaces.watch() == "nothing else configures the network"
     assert interfaces.alarm_status() == []
-    revision_state = None
+    settings = None
     assert interfaces.watch() == "not in a cluster"

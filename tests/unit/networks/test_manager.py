@@ -17,15 +17,16 @@ def test_the_firmware_is_read_every_second_after_a_takeover(monkeypatch, proxies
     settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
     gateway = SimpleNamespace(now=0.0, role="passive", reads=[])
     cluster = Mock(replaced=False, role=lambda: gateway.role)
-    cluster.revision_state().applied.settings = settings
-    cluster.heartbeat.ports.return_value = []
+    cluster.settings.return_value = settings
+    heartbeat = Mock(ports=list)
     monkeypatch.setattr(manager, "boot_time_s", lambda: gateway.now)
     monkeypatch.setattr(manager, "read_references", lambda: gateway.reads.append(gateway.now))
     monkeypatch.setattr(manager, "PortSysctls", lambda port: Mock(port=port, restore=list))
     monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
     monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=proxies, apply=lambda _active: False))
     monkeypatch.setattr(manager, "KeptTable", lambda *_: Mock(apply=lambda *_: False))
-    period_s, check = manager.NetworksManager(cluster, Mock(), Mock()).periodic_jobs()[manager.JOB]
+    networks = manager.NetworksManager(cluster, Mock(), heartbeat, Mock(), Mock(), Mock())
+    period_s, check = networks.periodic_jobs()[manager.JOB]
     check()
     gateway.now = 2.0
     gateway.role = "active"

@@ -15,6 +15,7 @@ from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.notify import config
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import differences, revisions, rules
+from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.settings.test_rules import GOOD, PORTS, A
@@ -125,15 +126,15 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 
 
 def test_no_password_is_in_what_people_see() -> None:
-    shown = rules.masked(to_dict(FULL))
+    shown = without_passwords(to_dict(FULL))
     assert SECRET not in json.dumps(shown)
     assert SECRET not in repr(FULL)
     assert any("monitor.example.com" in text for text in differences.lines(shown).values())
 
 
 def test_a_stored_password_goes_nowhere_else() -> None:
-    shown = rules.masked(to_dict(FULL))
-    assert from_dict(rules.filled(shown, FULL)) == FULL
+    shown = without_passwords(to_dict(FULL))
+    assert from_dict(with_stored_credentials(shown, FULL)) == FULL
     for change in (
         {"address": "evil.example"},
         {"user": "x"},
@@ -142,7 +143,7 @@ def test_a_stored_password_goes_nowhere_else() -> None:
         {"fingerprint": "00" * 32},
     ):
         moved = {**shown, "notify": [{**shown["notify"][0], **change}]}
-        assert rules.filled(moved, FULL)["notify"][0]["password"] == "", change
+        assert with_stored_credentials(moved, FULL)["notify"][0]["password"] == "", change
     assert [one.field for one in rules.missing(from_dict(shown))] == ["notify.0.password"]
 
 

@@ -13,12 +13,11 @@ import pytest
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.pppoe import config
 from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.settings import differences, revisions, rules
+from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import RevisionState
-from flask_hsmx_cluster.settings.rules import masked
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
@@ -92,7 +91,7 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 
 
 def test_no_password_is_in_what_people_see() -> None:
-    shown = masked(to_dict(FULL))
+    shown = without_passwords(to_dict(FULL))
     assert [row["password"] for row in shown["pppoe"]] == ["", ""]
     assert SECRET not in repr(FULL)
     assert SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
@@ -100,10 +99,10 @@ def test_no_password_is_in_what_people_see() -> None:
 
 
 def test_an_empty_password_stands_for_the_stored_one() -> None:
-    shown = masked(to_dict(FULL))
-    assert from_dict(config.filled(shown, FULL.pppoe)) == FULL
+    shown = without_passwords(to_dict(FULL))
+    assert from_dict(with_stored_credentials(shown, FULL)) == FULL
     shown["pppoe"][0]["port"] = "sync0"
-    assert config.filled(shown, FULL.pppoe)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
+    assert with_stored_credentials(shown, FULL)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
 
 
 def test_the_store_keeps_them_for_its_own_user_only(tmp_path: Path) -> None:

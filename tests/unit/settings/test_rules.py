@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.settings import addressing, rules
 from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP, from_dict, to_dict
+from flask_hsmx_cluster.settings.ports import own_addresses
 from tests.unit.gateways import port
 
 A = "aa" * 16
@@ -252,8 +253,8 @@ def test_names_and_ids() -> None:
 
 
 def test_unreadable_addresses_of_a_port_are_left_out() -> None:
-    assert addressing.own_addresses({"addresses": ["junk", "10.0.0.1/24"]}) == [ip_interface("10.0.0.1/24")]
-    assert addressing.own_addresses({}) == []
+    assert own_addresses({"addresses": ["junk", "10.0.0.1/24"]}) == [ip_interface("10.0.0.1/24")]
+    assert own_addresses({"addresses": []}) == []
 
 
 def test_one_end_before_joining() -> None:

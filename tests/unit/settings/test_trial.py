@@ -13,8 +13,8 @@ from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.linux import clock
 from flask_hsmx_cluster.settings import trial
-from flask_hsmx_cluster.settings.manager import SettingsManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
+from flask_hsmx_cluster.settings.trial import Trials
 from tests.unit.gateways import Gateway, Stop, World, deliver, full_disk, hold_s
 
 pytestmark = pytest.mark.slow
@@ -76,7 +76,7 @@ def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, sav
     for gateway in (world.a, world.b):
         assert gateway.event_kinds().count("settings_reverted") == 1
         assert waiting(gateway) is None
-        assert gateway.agent.get(SettingsManager).trials.status()["reverted"]["revision"] == answer["revision"]
+        assert gateway.agent.get(Trials).get_trial()["reverted"]["revision"] == answer["revision"]
         newest = gateway.service.revisions()["revisions"][0]
         assert (newest["automatic"], newest["user"]) == (True, "")
         assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_S
@@ -116,7 +116,7 @@ def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
     monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
     tick(world.restart("B"))
     assert hold_s(world.b) == FORMER
-    assert world.b.agent.get(SettingsManager).trials.status()["reverted"] is None, "or its note would stay for a day"
+    assert world.b.agent.get(Trials).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
 def test_news_about_the_first_change_does_not_end_the_trial_of_the_second(
@@ -245,7 +245,7 @@ def test_a_way_back_that_fails_is_an_alarm_and_is_tried_seldom(world: World, wai
     assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_S
     tick(world.a)
     assert agree(world, FORMER)
-    assert not list(world.a.agent.get(SettingsManager).trials.alarms())
+    assert not list(world.a.agent.get(Trials).alarms())
 
 
 def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wait) -> None:

@@ -16,6 +16,7 @@ from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.uplink import manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
 from flask_hsmx_cluster.uplink.model import Step, Trace
+from flask_hsmx_cluster.values import write
 from tests.unit.settings.test_rules import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
@@ -39,6 +40,7 @@ class Gateway:
         self.is_ill = False
         self.repaired = []
         self.peer = None
+        self.has_services = False
         self.restart()
 
     def restart(self):
@@ -51,16 +53,16 @@ class Gateway:
             role=lambda: self.role,
             revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
             node_id="",
-            heartbeat=heartbeat,
-            store=SimpleNamespace(record=lambda *event: None),
         )
-        self.manager = UplinkManager(cluster, self, self, lambda _job: None)
+        store = SimpleNamespace(record=lambda *event: None)
+        self.manager = UplinkManager(
+            cluster, store, heartbeat, self, self, lambda: self.has_services, lambda _job: None
+        )
 
-    def handle(self, _verb, handler):
-        self.answer = handler
-
-    def ask(self, _verb, _timeout_s, **arguments):
-        return json.loads(json.dumps(self.peer.answer(None, json.loads(json.dumps(arguments)))))
+    def send(self, request):
+        received = type(request).from_json(json.loads(json.dumps(request.to_json())))
+        reply = self.peer.manager.exchange_uplink_reports(received)
+        return request.read_reply(json.loads(json.dumps(write(reply))))
 
     def trace(self, _path, _active, known_portal):
         if isinstance(self.result, Exception):
@@ -84,7 +86,6 @@ class Pair:
         self.a.peer = self.b
         self.b.peer = self.a
         self.now = 1000.0
-        self.firmware = SimpleNamespace(services=(), hooks=())
         self.was_ill = False
 
     def run(self, rounds=8):
@@ -102,7 +103,6 @@ class Pair:
 def pair(monkeypatch):
     pair = Pair()
     monkeypatch.setattr(manager, "boot_time_s", lambda: pair.now)
-    monkeypatch.setattr(manager, "stated_by", lambda _cluster: pair.firmware)
     return pair
 
 
