@@ -42,14 +42,9 @@ MAX_FILE = 256 * 1024
 MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
-#: How many new addresses are probed, and the timeout of each probe, s. The operator is waiting.
-MAX_PROBED = 8
-PROBE_TIMEOUT_S = 0.6
 #: Polling period while waiting for the firmware, s.
 LOOK_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
-#: Takes port, address and a time in s; returns the MACs that answer.
-Probe = Callable[[str, str, float], list[str]]
 #: Takes kind, severity, text and evidence of an event.
 Record = Callable[[str, str, str, Sequence[str]], None]
 

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from ..firewall.kept_table import KeptTable, name_set
+from ..firewall.named_ports import PROXY_MARK
 from ..linux import nftables
 from ..linux.nftables import ToolFailed
 from ..linux.ports import has_proxy_entries, read_sysctl
@@ -19,8 +20,6 @@ from ..sentence import Sentence
 from .shared_ports import SharedPort
 
 TABLE = "hsmx_proxy"
-#: The mark of ARP requests that only a local address may answer. No IP packet gets it.
-MARK = 0x48534D58
 #: The active gateway's permit to proxy expires after this time, s.
 PERMIT_TIMEOUT_S = 10
 _FAMILIES = ("arp", "ip6")
@@ -78,7 +77,7 @@ class ProxyGuard:
         return [int(address.ip) for port in self._ports for address in port.addresses if address.version == version]
 
     def _arp_table(self) -> str:
-        mark = f"meta mark set {MARK:#x}"
+        mark = f"meta mark set {PROXY_MARK:#x}"
         rules = [f"iifname {name_set(self._shared_devices)} iifname != @permitted {mark}"]
         if shared := self._addresses(4):
             rules.append(f"arp daddr ip {_number_set(shared)} {mark}")
@@ -104,13 +103,13 @@ class ProxyGuard:
             rules = json.loads(nftables.run("ip", "-json", "rule", "show") or "[]", strict=False)
         except ValueError:
             raise ToolFailed(Sentence("The routing rules printed by `ip` cannot be parsed.")) from None
-        present = {rule.get("iif", "") for rule in rules if rule.get("fwmark") == f"{MARK:#x}"}
+        present = {rule.get("iif", "") for rule in rules if rule.get("fwmark") == f"{PROXY_MARK:#x}"}
         priority = 1 + max((rule["priority"] for rule in rules if rule.get("table") == "local"), default=0)
         for device in present - devices:
-            nftables.run("ip", "rule", "del", "fwmark", str(MARK), "iif", device)
+            nftables.run("ip", "rule", "del", "fwmark", str(PROXY_MARK), "iif", device)
         for device in devices - present:
             nftables.run(
-                "ip", "rule", "add", "priority", str(priority), "fwmark", str(MARK), "iif", device, "blackhole"
+                "ip", "rule", "add", "priority", str(priority), "fwmark", str(PROXY_MARK), "iif", device, "blackhole"
             )
         restored = devices == self._ruled and not devices <= present
         self._ruled = devices

@@ -1,4 +1,4 @@
-"""Duplicate address detection for addresses that are about to be shared."""
+"""Duplicate address detection for the addresses that new settings bring."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from ..settings.model import Settings, VirtualIP
 from ..settings.ports import PortsByNode, own_addresses
 
 PROBE_TIMEOUT_S = 0.6
+#: Maximum number of new own addresses that are probed, one after the other. The operator is waiting.
+MAX_PROBED_OWN = 8
 
 #: Asks who answers for an address on a port, see :meth:`HeartbeatService.probe_address`.
 Probe = Callable[[str, str, float], list[str]]
@@ -191,6 +193,6 @@ def check_own_addresses(
 
 def _probe_quietly(probe: Probe, port: str, address: str) -> list[str]:
     try:
-        return probe(port, address, OWN_PROBE_TIMEOUT_S)
+        return probe(port, address, PROBE_TIMEOUT_S)
     except NetworkError:  # a port without a cable, or one that only the other gateway has
         return []

@@ -16,6 +16,7 @@ from ..core.settings.json_form import (
     VirtualIPJson,
 )
 from ..core.settings.notify import shown_address
+from ..errors import RequestRefused
 from ..interfaces.config import MAX_ADDRESSES
 from ..sentence import Sentence, joined
 from .addressing import address_fault
@@ -143,11 +144,14 @@ def _static_addresses(port: PortJson) -> list[str]:
     return addresses[:MAX_ADDRESSES]
 
 
-def sides(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRevision] | None:
-    """Return the revisions that ``mine`` and ``theirs`` mean in a conflict; None if there is no conflict."""
+def sides(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRevision]:
+    """Return the revisions that ``mine`` and ``theirs`` mean in a conflict.
+
+    :raises RequestRefused: there is no conflict.
+    """
     conflict = current["conflict"]
     if conflict is None or current["settings"] is None:
-        return None
+        raise RequestRefused(Sentence("There is nothing to choose: both gateways have the same settings."))
     applied: ConflictingRevision = {
         "revision": current["revision"],
         "author": current["author"],

@@ -251,7 +251,7 @@ class SettingsSync:
                 yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
         new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
-        macs = {port["mac"] for found in ports.values() for port in found}
+        macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
         macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:

@@ -6,7 +6,7 @@ from functools import partial
 
 from ..agent.config import AgentConfig
 from ..core.node.agent import Agent
-from ..services.config import ServicesConfig
+from ..services.config import declared_services
 from .manager import UplinkManager
 from .tracer import Tracer
 
@@ -20,5 +20,5 @@ def register(agent: Agent) -> None:
 
 
 def _has_services_or_hooks(config: AgentConfig) -> bool:
-    firmware = ServicesConfig.from_json(config.services) if config.services else ServicesConfig()
+    firmware = declared_services(config.services)
     return bool(firmware.services or firmware.hooks)

@@ -28,8 +28,8 @@ from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.preflight import checks
 from flask_hsmx_cluster.preflight.address_conflicts import check_own_addresses
 from flask_hsmx_cluster.settings import revisions, rules
-from flask_hsmx_cluster.settings.addressing import own_addresses
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
+from flask_hsmx_cluster.settings.ports import own_addresses
 from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.gateways import World, in_memory, port, without_real_links
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B

@@ -124,13 +124,13 @@ def test_news_about_the_first_change_does_not_end_the_trial_of_the_second(
 ) -> None:
     save(world.a, confirm_within_s=60)
     sync = world.a.agent.get(SettingsSync)
-    change_to = sync._change_to
+    commit = sync._commit
 
     def confirm_first(revision: Any) -> Any:
         world.a.service.confirm_settings()
-        return change_to(revision)
+        return commit(revision)
 
-    monkeypatch.setattr(sync, "_change_to", confirm_first)
+    monkeypatch.setattr(sync, "_commit", confirm_first)
     answer = save(world.a, 10, confirm_within_s=60)
     assert waiting(world.a)["revision"] == waiting(world.b)["revision"] == answer["revision"]
 

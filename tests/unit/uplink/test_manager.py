@@ -16,6 +16,7 @@ from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.uplink import manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
 from flask_hsmx_cluster.uplink.model import Step, Trace
+from flask_hsmx_cluster.uplink.peer_api import ExchangeUplinkReports
 from flask_hsmx_cluster.values import write
 from tests.unit.settings.test_rules import GOOD
 
@@ -94,6 +95,9 @@ class Pair:
             for gateway in (self.a, self.b):
                 gateway.manager.check()
                 self.was_ill |= gateway.is_ill
+
+    def declare_services(self, declared=True):
+        self.a.has_services = self.b.has_services = declared
 
     def fail_over(self):
         self.a.role, self.b.role = self.b.role, self.a.role
@@ -182,7 +186,7 @@ def test_a_web_proxy_that_is_switched_on_later_is_no_fault_and_hides_no_other(pa
 
 
 def test_rules_may_differ_by_role_if_the_firmware_has_hooks(pair):
-    pair.firmware.hooks = ("open the firewall",)
+    pair.declare_services()
     for _ in range(3):
         for gateway in (pair.a, pair.b):
             gateway.result = failing() if gateway.role == "active" else failing(Step.FORWARD)
@@ -225,7 +229,7 @@ def test_a_fault_that_follows_the_role_moves_it_once(pair):
 
 
 def test_a_peer_without_an_uplink_is_not_better(pair):
-    pair.firmware.hooks = ("any",)
+    pair.declare_services()
     pair.b.result = NO_UPLINK
     pair.run()
     pair.a.result = failing(Step.CARRIER)
@@ -237,7 +241,7 @@ def test_an_older_peer_leaves_the_proof_true_and_the_role_in_place(pair):
     def refuse(_sender, _arguments):
         raise RequestRefused(NOT_UNDERSTOOD)
 
-    pair.a.answer = pair.b.answer = refuse
+    pair.a.send = pair.b.send = refuse
     pair.run()
     pair.a.result = failing(Step.CARRIER)
     pair.run()
@@ -271,12 +275,12 @@ def test_a_kernel_that_cannot_inject_is_named(pair):
 
 def test_a_malformed_report_is_refused(pair):
     with pytest.raises(RequestRefused):
-        pair.a.answer(None, {"report": {"revision": 1, "paths": [{"key": 7}]}})
+        ExchangeUplinkReports.from_json({"report": {"revision": 1, "paths": [{"key": 7}]}})
 
 
 @pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
 def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, step):
-    pair.firmware.services = ("load it",)
+    pair.declare_services()
     pair.b.result = failing(step)
     pair.run()
     pair.a.result = failing(step)
@@ -294,7 +298,7 @@ def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, 
 
 @pytest.mark.parametrize(("services", "passive_result"), [(("any",), failing()), ((), PORTAL)])
 def test_a_lasting_fault_stays_named_on_the_former_active_gateway(pair, services, passive_result):
-    pair.firmware.services = services
+    pair.declare_services(bool(services))
     pair.b.result = passive_result
     pair.run()
     pair.a.result = failing(Step.REPLY)
@@ -306,7 +310,7 @@ def test_a_lasting_fault_stays_named_on_the_former_active_gateway(pair, services
 
 
 def test_a_passive_gateway_that_never_forwarded_fails_despite_hooks(pair):
-    pair.firmware.hooks = ("any",)
+    pair.declare_services()
     pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
     pair.run(12)
     assert not pair.b.proof().holds
@@ -322,7 +326,7 @@ def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
 
 @pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "does not route"), (failing(Step.NAT), "without NAT")])
 def test_the_proof_names_what_only_the_active_gateway_has_shown(pair, result, text):
-    pair.firmware.hooks = ("any",)
+    pair.declare_services()
     pair.b.result = result
     pair.run()
     assert pair.b.proof().holds
