@@ -5,10 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, NotRequired
 
+from ..core.health.topics import Topic
 from ..core.rpc.request import PeerRequest, WebRequest
 from ..core.rpc.schema import Description
 from ..core.settings.json_form import AliasJson, SettingsArgument
 from ..errors import Finding, FindingJson
+from ..sentence import Sentence
 from ..settings.api import ConfirmTime, SaveDetails
 from ..values import max_length
 
@@ -48,3 +50,23 @@ class CheckVirtualMac(PeerRequest[VirtualMacFindings], name="check_virtual_mac",
     """Ask what a virtual MAC, or its removal, would break on the other gateway."""
 
     settings: SettingsArgument
+
+
+NETWORKS_TOPIC = Topic(
+    "networks",
+    Sentence("Open IP aliases and networks"),
+    view="networks",
+    alarms=(
+        "missing",
+        "routes",
+        "routing",
+        "advertise",
+        "other_router",
+        "enslaved",
+        "unreachable",
+        "uplink",
+        "sysctl",
+        "proxy_arp",
+        "virtual_mac",
+    ),
+)

@@ -1,4 +1,4 @@
-"""The preflight checks before a gateway creates or joins a cluster. docs/troubleshooting.md lists them.
+"""The preflight checks of one gateway and of the pair. docs/troubleshooting.md lists them.
 
 Pure functions evaluate the gathered :class:`Facts`. Each network probe (a virtual IP's owner, heartbeats in each
 direction, the web ports) has its own function. A gateway checks itself and its view of the peer.
@@ -14,9 +14,10 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 
+from ..agent.store.store import PeerInfo
 from ..core.health.ports import PortJson
 from ..errors import Finding, NetworkError
-from ..peer.http_client import PeerRoute
+from ..peer.http_client import PeerRoute, reachable
 from ..sentence import Sentence
 from ..settings import rules
 from ..settings.model import Settings
@@ -27,7 +28,6 @@ from ..settings.preflight import CHECKS as CHECKS
 from ..settings.preflight import MIN_PROTOCOL as MIN_PROTOCOL
 from ..settings.preflight import Facts as Facts
 from ..settings.preflight import Report as Report
-from ..settings.preflight import check_http as check_http
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
 CLOCK_DIFFERENCE_S = 5.0
@@ -221,6 +221,31 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
                 ),
                 Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.", port=vip.port),
                 f"virtual_ips.{at}.port",
+            )
+
+
+def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
+    """Can the peer's web app be reached over each link?"""
+    for kind, route in routes.items():
+        if why := reachable(route, peer.http_port):
+            yield Finding(
+                "http_unreachable",
+                Sentence(
+                    "The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
+                    "over the %(kind)s link: %(why)s.",
+                    name=peer.name,
+                    remote=route.remote,
+                    http_port=peer.http_port,
+                    kind=kind,
+                    why=why,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and check the cable.",
+                    local=route.local,
+                    http_port=peer.http_port,
+                    name=peer.name,
+                ),
+                f"links.{kind}.{peer.node_id}.address",
             )
 
 

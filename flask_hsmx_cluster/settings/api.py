@@ -7,10 +7,12 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.ports import PortJson
 from ..core.health.status import TrialRevision, UnconfirmedRevision
+from ..core.health.topics import Topic
 from ..core.rpc.request import Arguments, ControlRequest, PeerRequest
 from ..core.rpc.schema import Description
 from ..core.settings.json_form import SettingsArgument, SettingsJson
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..values import between, named
 from .model import CONFIRM_WITHIN_S
 from .peer_ports import ports_from
@@ -234,3 +236,27 @@ class ReportPorts(PeerRequest[PortReport], name="ports"):
     """Ask for the other gateway's network interfaces. Its packet filter then admits probes from ``expect``."""
 
     expect: Sequence[str] = ()
+
+
+SETTINGS_TOPIC = Topic(
+    "settings",
+    Sentence("Open the settings"),
+    view="index",
+    query={"tab": "settings"},
+    alarms=(
+        "settings",
+        "reference",
+        "stale_wait",
+        "conflict",
+        "refused",
+        "stray",
+        "own_address",
+        "port",
+        "link",
+        "address",
+        "not_forwarding",
+    ),
+)
+CONFLICT_TOPIC = Topic(
+    "conflict", Sentence("Compare the settings"), view="conflict_page", alarms=("settings_conflict",)
+)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated
 
-from ..agent.store.store import PeerInfo
 from ..core.health.ports import PortJson
 from ..errors import Finding
-from ..peer.http_client import PeerRoute, reachable
 from ..sentence import Sentence
 from ..values import Json, PortNumber, Text, between, matches, read, write
 from .api import PreflightReport
@@ -99,28 +97,3 @@ class Facts:
     @classmethod
     def from_dict(cls, data: object) -> Facts:
         return read(cls, data)
-
-
-def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
-    """Can the peer's web app be reached over each link?"""
-    for kind, route in routes.items():
-        if why := reachable(route, peer.http_port):
-            yield Finding(
-                "http_unreachable",
-                Sentence(
-                    "The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
-                    "over the %(kind)s link: %(why)s.",
-                    name=peer.name,
-                    remote=route.remote,
-                    http_port=peer.http_port,
-                    kind=kind,
-                    why=why,
-                ),
-                Sentence(
-                    "Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and check the cable.",
-                    local=route.local,
-                    http_port=peer.http_port,
-                    name=peer.name,
-                ),
-                f"links.{kind}.{peer.node_id}.address",
-            )

@@ -27,7 +27,7 @@ from ..networks.rules import entries
 from ..notify.rules import check_peer
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
-from ..preflight import address_conflicts
+from ..preflight import address_conflicts, checks
 from ..sentence import Sentence
 from . import api, revisions, rules
 from .credentials import with_stored_credentials
@@ -43,7 +43,6 @@ from .peer_api import (
     SyncState,
 )
 from .ports import PortsByNode, own_addresses
-from .preflight import check_http
 from .revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
 
 log = logging.getLogger(__name__)
@@ -246,7 +245,7 @@ class SettingsSync:
                 for kind, route in routes.items()
                 if former.get(kind) != route and {route.local, route.remote} <= configured
             }
-            yield from check_http(changed, peer)
+            yield from checks.check_http(changed, peer)
             for check in self.link_checks:
                 yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}

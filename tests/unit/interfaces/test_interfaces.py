@@ -194,7 +194,7 @@ def test_each_port_is_read_a_few_times_only_however_many_addresses_there_are(mon
     monkeypatch.setattr(interfaces_rules, "own_addresses", counting)
     many = [own(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
     x0 = {"name": "x0", "addresses": ["100.64.7.9/32"]}
-    ports = {"x0": x0, **{one.port: {"name": one.port} for one in many}}
+    ports = {"x0": x0, **{one.port: {"name": one.port, "addresses": []} for one in many}}
     told = interfaces_rules.check(having(*many), {A: ports, B: ports})
     assert {one.field for one in told} == {f"interfaces.wan7.{node}" for node in (A, B)}
     assert read.count("x0") <= 4

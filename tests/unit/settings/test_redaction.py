@@ -94,7 +94,7 @@ def test_a_line_whose_beginning_is_out_of_sight_is_not_quoted() -> None:
 def test_no_file_holds_the_key_after_leaving(tmp_path: Path) -> None:
     key = Key(1, bytes(range(100, 132)))
     store = NodeStore(tmp_path / "node.sqlite")
-    with store._invalidating_session() as session:
+    with store.file.invalidating_session() as session:
         store._write_keys(session, [key])
     assert any(key.secret in path.read_bytes() for path in tmp_path.iterdir())
     store.forget_cluster()
