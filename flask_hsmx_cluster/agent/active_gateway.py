@@ -15,18 +15,18 @@ from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 
-#: How long an answer is used, and how long until a failed request is repeated, s.
-KEPT_S = 60.0
-RETRY_S = 10.0
-#: How long the status waits for the first answer of a term, s.
-WAIT_S = 0.25
+#: A reply is used for this long, s.
+MAX_REPLY_AGE_S = 60.0
+RETRY_INTERVAL_S = 10.0
+#: How long the status waits for the first reply of a term, s.
+FIRST_REPLY_TIMEOUT_S = 0.25
 
 
-class _Known(NamedTuple):
+class _TermInfo(NamedTuple):
     """What is known about one term of one gateway. Times are boot time in s."""
 
     term: tuple[str, int] | None = None
-    ask_at: float = 0.0
+    refresh_at: float = 0.0
     since: float | None = None
     why: str = ""
 
@@ -41,7 +41,7 @@ class ActiveGateway:
         self._rpc = rpc
         self._snapshot = snapshot
         self._lock = threading.Lock()
-        self._known = _Known()
+        self._cached = _TermInfo()
 
     def status(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
         """Return the key ``active`` of the status. ``since_s`` is None while the other gateway has not answered."""
@@ -49,29 +49,29 @@ class ActiveGateway:
             return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
         if peer is None or peer["role"] != "active":
             return None
-        known = self._about((peer["id"], peer["term"])) if peer.get("term") else _Known()
-        since_s = None if known.since is None else round(boot_time_s() - known.since, 1)
-        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": known.why}
+        info = self._get_term_info((peer["id"], peer["term"])) if peer.get("term") else _TermInfo()
+        since_s = None if info.since is None else round(boot_time_s() - info.since, 1)
+        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": info.why}
 
-    def _about(self, term: tuple[str, int]) -> _Known:
+    def _get_term_info(self, term: tuple[str, int]) -> _TermInfo:
         with self._lock:
-            known = self._known if self._known.term == term else _Known(term)
-            if boot_time_s() < known.ask_at:
-                return known
-            self._known = known._replace(ask_at=boot_time_s() + RETRY_S)
-        asking = threading.Thread(target=self._ask, args=(term,), name="active gateway", daemon=True)
-        asking.start()
-        if not known.ask_at:
-            asking.join(WAIT_S)
-        return latest if (latest := self._known).term == term else known
+            info = self._cached if self._cached.term == term else _TermInfo(term)
+            if boot_time_s() < info.refresh_at:
+                return info
+            self._cached = info._replace(refresh_at=boot_time_s() + RETRY_INTERVAL_S)
+        thread = threading.Thread(target=self._fetch_term_info, args=(term,), name="active gateway", daemon=True)
+        thread.start()
+        if not info.refresh_at:
+            thread.join(FIRST_REPLY_TIMEOUT_S)
+        return latest if (latest := self._cached).term == term else info
 
-    def _ask(self, term: tuple[str, int]) -> None:
+    def _fetch_term_info(self, term: tuple[str, int]) -> None:
         with suppress(ClusterError):  # it is unreachable, or version 0.1.0
-            answer = self._rpc.send(api.GetActiveTerm())
+            reply = self._rpc.send(api.GetActiveTerm())
             now = boot_time_s()
             with self._lock:
-                if self._known.term == term and answer.term == term[1]:
-                    self._known = _Known(term, now + KEPT_S, now - answer.since_s, answer.why)
+                if self._cached.term == term and reply.term == term[1]:
+                    self._cached = _TermInfo(term, now + MAX_REPLY_AGE_S, now - reply.since_s, reply.why)
 
     @handles(api.GetActiveTerm)
     def get_active_term(self) -> api.ActiveTerm:

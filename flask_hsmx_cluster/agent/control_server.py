@@ -14,7 +14,7 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
@@ -35,9 +35,9 @@ log = logging.getLogger(__name__)
 #: Time for a caller to send its request, s.
 READ_TIMEOUT_S = 2.0
 #: A caller whose request takes longer than this to arrive counts as slow, s.
-PROMPT_S = 0.02
+FAST_READ_TIMEOUT_S = 0.02
 #: Slow callers per user id; further slow callers of that user are refused at once.
-MAX_SLOW = 4
+MAX_SLOW_CALLERS = 4
 WRITE_TIMEOUT_S = 5.0
 DRAIN_TIMEOUT_S = 0.5
 #: The listen backlog.
@@ -47,7 +47,7 @@ MAX_CONCURRENT = 12
 #: Of these, relayed messages from the network: a flood must not lock out the operator.
 MAX_RELAYED = 4
 #: Of these, requests that may wait long for the peer or a database: fewer than the peer's MAX_RELAYED.
-MAX_PATIENT = 3
+MAX_SLOW_REQUESTS = 3
 #: Token bucket per user id and source: requests per second, and burst size.
 RATE_PER_S = 50.0
 BURST = 100.0
@@ -74,12 +74,12 @@ class ControlServer:
         self._allowed = {0, os.getuid(), *config.allowed_uids}
         self._dispatcher = dispatcher
         self._is_peer_address = is_peer_address
-        self._places = threading.BoundedSemaphore(MAX_CONCURRENT)
-        self._slow = {uid: threading.BoundedSemaphore(MAX_SLOW) for uid in self._allowed}
+        self._free_slots = threading.BoundedSemaphore(MAX_CONCURRENT)
+        self._slow_callers = {uid: threading.BoundedSemaphore(MAX_SLOW_CALLERS) for uid in self._allowed}
         self._relays = threading.BoundedSemaphore(MAX_RELAYED)
-        self._patient = threading.BoundedSemaphore(MAX_PATIENT)
+        self._slow_requests = threading.BoundedSemaphore(MAX_SLOW_REQUESTS)
         self._clock = clock
-        self._buckets = {(uid, source): _Bucket(clock()) for uid in self._allowed for source in _Source}
+        self._buckets = {(uid, source): _TokenBucket(clock()) for uid in self._allowed for source in _Source}
         self._listener: socket.socket | None = None
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._accept, name="control socket", daemon=True)
@@ -89,7 +89,7 @@ class ControlServer:
 
         :raises ConfigError: it cannot be created, or another agent answers there.
         """
-        self._refuse_second()
+        self._refuse_second_agent()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
         try:
             self._path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
@@ -123,7 +123,7 @@ class ControlServer:
         self._listener.close()
         self._listener = None
 
-    def _refuse_second(self) -> None:
+    def _refuse_second_agent(self) -> None:
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
                 probe.connect(str(self._path))
@@ -135,12 +135,12 @@ class ControlServer:
         listener = self._listener
         while listener is not None and not self._stopping.is_set():
             # Further callers wait in the listen backlog, which is bounded too.
-            if not self._places.acquire(timeout=0.2):
+            if not self._free_slots.acquire(timeout=0.2):
                 continue
             try:
                 connection, _ = listener.accept()
             except OSError as error:
-                self._places.release()
+                self._free_slots.release()
                 if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
                     return  # stopped
                 time.sleep(0.1)
@@ -158,9 +158,9 @@ class ControlServer:
         except OSError as error:
             log.debug("A caller of the control socket has gone: %s", error)
         finally:
-            self._places.release()
+            self._free_slots.release()
 
-    def _answer(self, connection: socket.socket) -> dict[str, Any]:
+    def _answer(self, connection: socket.socket) -> Mapping[str, object]:
         """Return the answer to the connection's request. Raises only if the connection or the heartbeat loop ends."""
         try:
             uid = _uid_of(connection)
@@ -169,7 +169,7 @@ class ControlServer:
                     Sentence("User id %(uid)s may not use the control socket.", uid=uid),
                     Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."),
                 )
-            verb, arguments, name = _parse(_read_line(connection, self._slow[uid]))
+            verb, arguments, name = _parse(_read_line(connection, self._slow_callers[uid]))
             request = self._dispatcher.read(verb, arguments)
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
@@ -192,7 +192,7 @@ class ControlServer:
             bound = self._relays
             what = Sentence("Too many messages are arriving from the network.")
         elif VERBS[verb].patient:
-            bound = self._patient
+            bound = self._slow_requests
             what = Sentence("Too many requests are waiting for the other gateway or the database.")
         if bound is not None and not bound.acquire(blocking=False):
             raise RequestRefused(what, Sentence("Try again in a second."))
@@ -217,7 +217,7 @@ class _Source(Enum):
     NETWORK = auto()
 
 
-class _Bucket:
+class _TokenBucket:
     """A token bucket."""
 
     def __init__(self, now: float) -> None:
@@ -259,7 +259,7 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
     :raises RequestRefused: it is too long, cut off, or late.
     """
     line = bytearray()
-    if _read_on(connection, line, PROMPT_S):
+    if _continue_line(connection, line, FAST_READ_TIMEOUT_S):
         return bytes(line)
     if not slow.acquire(blocking=False):
         connection.shutdown(socket.SHUT_RD)  # nothing more is read, so nothing is waited for
@@ -267,14 +267,14 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
             Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
         )
     try:
-        if _read_on(connection, line, READ_TIMEOUT_S):
+        if _continue_line(connection, line, READ_TIMEOUT_S):
             return bytes(line)
     finally:
         slow.release()
     raise RequestRefused(Sentence("The request did not arrive in time."))
 
 
-def _read_on(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
+def _continue_line(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
     """Continue reading; return False if the line is incomplete at the timeout."""
     deadline = time.monotonic() + timeout_s
     while not line.endswith(b"\n"):
@@ -300,7 +300,7 @@ def _uid_of(connection: socket.socket) -> int:
     return int(uid)
 
 
-def _send(connection: socket.socket, answer: dict[str, Any]) -> None:
+def _send(connection: socket.socket, answer: Mapping[str, object]) -> None:
     line = json.dumps(with_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # its caller would read no further
         error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))

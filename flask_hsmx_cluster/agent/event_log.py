@@ -6,16 +6,16 @@ Events are stored as well, and alarms are shown on the page; there they keep the
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ..alarms import OUTLIVE_DELAY_S, PLANNED
+from ..core.health.status import AlarmStatus
 from ..decision import reasons
 
 log = logging.getLogger(__name__)
 #: Kinds of events whose condition raises an alarm if it lasts.
-ALARMED = frozenset(
+EVENTS_WITH_ALARM = frozenset(
     {
         "clone",
         "conflict",
@@ -35,7 +35,7 @@ ALARMED = frozenset(
     }
 )
 #: An alarm is logged after lasting this long, s.
-LASTS_S = 4.0
+MIN_ALARM_AGE_S = 4.0
 
 
 def event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
@@ -48,7 +48,7 @@ def event_level(kind: str, severity: str, text: str) -> int:
     """Return the :mod:`logging` level of an event."""
     if kind == "active":
         return logging.INFO if reasons.is_due_to(text, *reasons.PLANNED) else logging.WARNING
-    return logging.INFO if kind in ALARMED else _level(severity)
+    return logging.INFO if kind in EVENTS_WITH_ALARM else _level(severity)
 
 
 def _level(severity: str) -> int:
@@ -62,25 +62,25 @@ class AlarmLog:
     """
 
     def __init__(self) -> None:
-        self._present: dict[str, _Present] = {}
+        self._raised: dict[str, _LoggedAlarm] = {}
 
-    def look(self, found: Iterable[Mapping[str, Any]], now: float) -> None:
+    def update(self, raised: Iterable[AlarmStatus], now: float) -> None:
         """Take note of all alarms that there are, as the verb ``status`` shows them.
 
         :param now: boot time, s.
         """
-        before = self._present
-        alarms = {alarm["key"]: alarm for alarm in found}
-        self._present = {key: before.get(key) or _Present(now + LASTS_S) for key in alarms}
+        before = self._raised
+        alarms = {alarm["key"]: alarm for alarm in raised}
+        self._raised = {key: before.get(key) or _LoggedAlarm(now + MIN_ALARM_AGE_S) for key in alarms}
         for key, alarm in alarms.items():
             level = logging.INFO if key in PLANNED else _level(alarm["severity"])
-            self._present[key].look(alarm, level, explained=bool(alarm.get("cause")), now=now)
+            self._raised[key].update(alarm, level, explained=bool(alarm.get("cause")), now=now)
         for key in before.keys() - alarms.keys():
-            before[key].over()
+            before[key].log_cleared()
 
 
 @dataclass
-class _Present:
+class _LoggedAlarm:
     """The log state of a raised alarm.
 
     :ivar due: when it is written, boot time in s.
@@ -91,7 +91,7 @@ class _Present:
     level: int = 0
     text: str = ""
 
-    def look(self, alarm: Mapping[str, Any], level: int, explained: bool, now: float) -> None:
+    def update(self, alarm: AlarmStatus, level: int, explained: bool, now: float) -> None:
         if explained:
             self.due = now + OUTLIVE_DELAY_S
         elif level > self.level and now >= self.due:
@@ -99,6 +99,6 @@ class _Present:
             self.level = level
             self.text = alarm["text"]
 
-    def over(self) -> None:
+    def log_cleared(self) -> None:
         if self.level:  # a logged alarm also gets its end logged
             log.log(min(self.level, logging.WARNING), "Cleared: %s", self.text)

@@ -46,11 +46,11 @@ from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesPr
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
-LEAVE_AFTER_S = 0.1
+EXIT_DELAY_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
 WATCHDOG_INTERVAL_S = 1.0
 #: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
-LOOK_AGAIN_S = 10.0
+RETRY_INTERVAL_S = 10.0
 #: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
 EXIT_FAILED = 70
 #: A thread that waits for the interpreter must not wait long: the heartbeat is one of them.
@@ -110,7 +110,7 @@ def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
 
     def schedule(periodic: Periodic) -> None:
         for name, (period_s, work) in periodic.items():
-            jobs.every(name, period_s, work, apart=name in urgent)
+            jobs.add_periodic(name, period_s, work, urgent=name in urgent)
 
     for manager in agent.managers:
         manager.schedule_jobs(schedule)
@@ -127,8 +127,11 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs = Jobs()
     replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
-    stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
-    client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
+    arbiter_config = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
+    arbiter = ArbiterClient(
+        ArbiterProcess(config.log_level) if arbiter_config else None,
+        arbiter_config is not None and arbiter_config.required,
+    )
     loop = HeartbeatLoop(
         writer,
         TermMemory.of(config.state_dir),
@@ -137,7 +140,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         link=replicator,
         synchronous=config.synchronous,
         services=services,
-        arbiter=client,
+        arbiter=arbiter,
     )
     files = FilesProcess(config.log_level)
     ended = Shutdown()
@@ -150,7 +153,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
 
     def leave() -> None:
         leaving.set()
-        threading.Timer(LEAVE_AFTER_S, stop).start()
+        threading.Timer(EXIT_DELAY_S, stop).start()
 
     agent = Agent(
         config,
@@ -160,11 +163,11 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
             ReplicatorProcess: replicator,
             ServicesProcess: services,
             ServicesClient: loop.services,
-            ArbiterClient: client,
+            ArbiterClient: arbiter,
             FilesProcess: files,
             Tracer: Tracer(),
         },
-        wake=jobs.soon,
+        wake=jobs.wake,
         job_status=jobs.as_dicts,
         exit_process=leave,
         post=partial(post, stalled=set()),
@@ -181,7 +184,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     def follow_role() -> None:
         for manager in agent.managers:
             manager.notice_role()
-        jobs.soon(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
+        jobs.wake(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
 
     for role in ("active", "passive"):
         writer.when(role, follow_role)
@@ -215,7 +218,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
     ending()
-    jobs.let_end()
+    jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()
     else:
@@ -226,8 +229,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs.stop()
     services.stop()
     files.stop()
-    if client.link is not None:
-        client.link.stop()
+    if arbiter.link is not None:
+        arbiter.link.stop()
     replicator.stop()
     writer.close()
     if startup is not None:
@@ -242,10 +245,10 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
         signal.signal(number, lambda *_: ended.set())
     notify = Watchdog()
     features.load("api")
-    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(LEAVE_AFTER_S, ended.set).start())
+    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(EXIT_DELAY_S, ended.set).start())
     server = ControlServer(config, dispatcher)
     server.start()
-    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + LOOK_AGAIN_S
+    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + RETRY_INTERVAL_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:
         notify.ping()
     server.stop()

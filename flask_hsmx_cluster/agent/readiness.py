@@ -13,19 +13,21 @@ from ..core.health.status import PeerStatus
 from ..core.node import api
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..readiness import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..sentence import Sentence, joined
-from .cluster import Cluster
+from .config import AgentConfig
 from .manager import Manager
 from .scheduler import Periodic
 from .store.sqlite import StoreError
+from .store.store import NodeStore
 
 JOB = "ask for proofs"
 #: The other gateway is asked this often while nobody reads the list, s.
-ASK_INTERVAL_S = 15.0
+POLL_INTERVAL_S = 15.0
 #: A reader causes a new request if the last one is older, s: while the pair is ready, and while it is not.
 REFRESH_AGE_S = 3.0
 UNREADY_REFRESH_AGE_S = 0.25
@@ -47,24 +49,32 @@ class ReadinessManager(Manager):
     """Keeps the other gateway's proofs current, and builds the list.
 
     :param managers: all managers of the agent.
-    :param soon: runs a job now.
+    :param wake: runs a job now.
     """
 
     URGENT_JOBS = (JOB,)
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, managers: Sequence[Manager], soon: Callable[[str], None]
+        self,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        managers: Sequence[Manager],
+        wake: Callable[[str], None],
     ) -> None:
-        self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         self._rpc = rpc
         self._managers = managers
-        self._soon = soon
+        self._wake = wake
         self._answer: _Answer | None = None
-        self._asked_at = float("-inf")
+        self._requested_at = float("-inf")
         self._failure = ""  # why the last request has failed
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (ASK_INTERVAL_S, self.ask_peer)}
+        return {JOB: (POLL_INTERVAL_S, self.ask_peer)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
         """Return the list without waiting.
@@ -82,13 +92,13 @@ class ReadinessManager(Manager):
         return Readiness(evidence)
 
     def watch(self, snapshot: Snapshot) -> Readiness:
-        """Return the list for somebody who reads it again soon, and have it renewed meanwhile."""
+        """Return the list for somebody who reads it again wake, and have it renewed meanwhile."""
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
         max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
-        if _is_heard(snapshot["peer"]) and now - self._asked_at > max_age_s:
-            self._asked_at = now
-            self._soon(JOB)
+        if _is_heard(snapshot["peer"]) and now - self._requested_at > max_age_s:
+            self._requested_at = now
+            self._wake(JOB)
         return readiness
 
     def require_ready(self) -> None:
@@ -101,13 +111,13 @@ class ReadinessManager(Manager):
             self.ask_peer()
             if self._failure:
                 self._answer = None  # an earlier report is not good enough for this
-            readiness = self.evaluate(self._cluster.heartbeat.snapshot())
+            readiness = self.evaluate(self._heartbeat.snapshot())
             unproven = {line.key for line in readiness.evidence if line.state != "proven"}
             if not unproven:
                 return
             timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
             if boot_time_s() - began_at >= timeout_s:
-                raise _refusal(readiness)
+                raise _build_refusal(readiness)
             time.sleep(UNREADY_REFRESH_AGE_S)
 
     def require_reachable_peer(self) -> None:
@@ -115,37 +125,37 @@ class ReadinessManager(Manager):
 
         :raises RequestRefused: it is not.
         """
-        readiness = self.evaluate(self._cluster.heartbeat.snapshot())
+        readiness = self.evaluate(self._heartbeat.snapshot())
         if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
-            raise _refusal(readiness)
+            raise _build_refusal(readiness)
 
     def require_healthy_peer(self) -> None:
         """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
 
         :raises RequestRefused: they do.
         """
-        evidence = self.evaluate(self._cluster.heartbeat.snapshot()).evidence
+        evidence = self.evaluate(self._heartbeat.snapshot()).evidence
         if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
-            raise _refusal(Readiness(failed))
+            raise _build_refusal(Readiness(failed))
 
     def ask_peer(self) -> str:
         """Fetch the other gateway's proofs."""
-        snapshot = self._cluster.heartbeat.snapshot()
+        snapshot = self._heartbeat.snapshot()
         if not _is_heard(snapshot["peer"]):
             self._answer = None
             return "the other gateway is not heard"
-        self._asked_at = asked_at = boot_time_s()
+        self._requested_at = requested_at = boot_time_s()
         try:
             report = self._fetch_report()
         except ClusterError as error:
             self._failure = error.message
             return error.message
         self._failure = ""
-        self._answer = _Answer(snapshot["peer"]["id"], report, asked_at)
+        self._answer = _Answer(snapshot["peer"]["id"], report, requested_at)
         if report is None:
             return "the other gateway's version reports no proofs"
         with suppress(StoreError):  # the state disk has its own alarm
-            self._cluster.store.takeovers.merge(report.takeovers)
+            self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
 
     def _fetch_report(self) -> api.ProofReport | None:
@@ -156,18 +166,18 @@ class ReadinessManager(Manager):
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:
-        node = self._cluster.heartbeat.snapshot()["node"]
+        node = self._heartbeat.snapshot()["node"]
         return api.ProofReport(
             role=node["role"],
             term=node["term"],
             evidence=tuple(self._own_evidence(boot_time_s())),
-            takeovers=self._cluster.store.takeovers.counts(),
-            firmware=self._cluster.config.firmware_version,
+            takeovers=self._store.takeovers.counts(),
+            firmware=self._config.firmware_version,
             declared=self._declarations(),
         )
 
     def _own_evidence(self, now: float) -> list[Evidence]:
-        name = self._cluster.config.node_name
+        name = self._config.node_name
         return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
 
     def _declarations(self) -> tuple[str, ...]:
@@ -189,14 +199,14 @@ class ReadinessManager(Manager):
             return [replace(line, text=self._failure or line.text)]
         if answer.report is None:
             return [line]
-        reported = (_aged(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence)
-        return [line, *reported, *self._undeclared(answer.report, line.age_s)]
+        reported = (_add_age(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence)
+        return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
 
-    def _undeclared(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
+    def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
         """Yield a failed line if the passive gateway lacks a part of the active one, so that it has no proof of it."""
-        if report.firmware != self._cluster.config.firmware_version:
+        if report.firmware != self._config.firmware_version:
             return  # an upgrade may remove a part, and needs a failover
-        parts = {self._cluster.role(): self._declarations(), report.role: report.declared}
+        parts = {self._heartbeat.role: self._declarations(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
@@ -204,7 +214,7 @@ class ReadinessManager(Manager):
             yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
 
 
-def _refusal(readiness: Readiness) -> RequestRefused:
+def _build_refusal(readiness: Readiness) -> RequestRefused:
     unproven = {line.key for line in readiness.evidence if line.state != "proven"}
     if PEER in unproven:
         readiness = Readiness([line for line in readiness.evidence if line.key == PEER])  # the rest follows from it
@@ -228,5 +238,5 @@ def _is_current(answer: _Answer, peer: PeerStatus) -> bool:
     )
 
 
-def _aged(line: Evidence, gateway: str, waited_s: float) -> Evidence:
+def _add_age(line: Evidence, gateway: str, waited_s: float) -> Evidence:
     return replace(line, gateway=gateway, age_s=None if line.age_s is None else round(line.age_s + waited_s, 1))

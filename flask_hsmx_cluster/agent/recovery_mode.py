@@ -26,22 +26,22 @@ class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
     """Answers every request except the repair with the store's error.
 
     :param error: what is wrong with the store.
-    :param leave: ends this process; the service manager starts a new one.
+    :param exit_process: ends this process; the service manager starts a new one.
     """
 
-    def __init__(self, state_dir: str, error: StoreError, leave: Callable[[], None]) -> None:
+    def __init__(self, state_dir: str, error: StoreError, exit_process: Callable[[], None]) -> None:
         super().__init__(ControlRequest, self)
         self._state_dir = Path(state_dir)
         self._error = error
-        self._leave = leave
+        self._exit_process = exit_process
 
     @handles(api.RepairStore)
     def repair_store(self) -> api.RepairResult:
         """Archive the store and restart as a standalone gateway."""
         if not isinstance(self._error, StoreDamaged):
             raise self._error  # a new store would not fix a version mismatch, a full disk or a second agent
-        kept = put_aside(self._state_dir)
-        self._leave()
+        kept = archive_store(self._state_dir)
+        self._exit_process()
         return {"kept": str(kept)}
 
     def declaration_of(self, wire_name: str) -> type[ControlRequest[Any]]:
@@ -50,7 +50,7 @@ class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
         return api.RepairStore
 
 
-def put_aside(state_dir: Path) -> Path:
+def archive_store(state_dir: Path) -> Path:
     """Rename the store's files for later inspection, and return the new name.
 
     :raises RequestRefused: they cannot be renamed.

@@ -31,11 +31,11 @@ log = logging.getLogger(__name__)
 #: Threads for jobs: the heartbeat has one for itself.
 THREADS = 4
 #: Threads for urgent jobs: all others may be waiting for a stalled database.
-THREADS_APART = 6
+URGENT_THREADS = 6
 #: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
-PERIOD_UNKNOWN_S = 5.0
+FALLBACK_INTERVAL_S = 5.0
 #: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
-TOGETHER_S = 5.0
+COMMON_TICK_S = 5.0
 HEARTBEAT = "heartbeat"
 
 
@@ -75,7 +75,7 @@ class Jobs:
 
     def __init__(self) -> None:
         self._scheduler = BackgroundScheduler(
-            executors={"default": ThreadPoolExecutor(THREADS), "apart": ThreadPoolExecutor(THREADS_APART)},
+            executors={"default": ThreadPoolExecutor(THREADS), "urgent": ThreadPoolExecutor(URGENT_THREADS)},
             timezone=UTC,
             job_defaults={"misfire_grace_time": None, "coalesce": True, "max_instances": sys.maxsize},
         )
@@ -89,7 +89,7 @@ class Jobs:
         state = self._states[HEARTBEAT] = JobState(HEARTBEAT, 0.0, lambda: None, result="running")
         state.last_run = boot_time_s()
 
-        def keep() -> None:
+        def run_heartbeat() -> None:
             try:
                 run()
                 state.result = "stopped"
@@ -98,12 +98,12 @@ class Jobs:
                 state.result = "failed"
                 failed()
 
-        self._scheduler.add_job(keep, id=HEARTBEAT, name=HEARTBEAT)
+        self._scheduler.add_job(run_heartbeat, id=HEARTBEAT, name=HEARTBEAT)
 
-    def every(self, name: str, period_s: Period, work: Work, apart: bool = False) -> None:
+    def add_periodic(self, name: str, period_s: Period, work: Work, urgent: bool = False) -> None:
         """Run ``work`` now and then each ``period_s`` after it has ended; it returns its result in words.
 
-        :param apart: it does not wait for a thread that other jobs use.
+        :param urgent: it does not wait for a thread that other jobs use.
         """
         with self._lock:
             state = self._states[name] = JobState(name, period_s, work)
@@ -115,11 +115,11 @@ class Jobs:
                 id=name,
                 name=name,
                 replace_existing=True,
-                executor="apart" if apart else "default",
+                executor="urgent" if urgent else "default",
             )
             self._arm(state, 0.0)
 
-    def soon(self, name: str) -> None:
+    def wake(self, name: str) -> None:
         """Run a periodic job now rather than at its time; once more if it is running."""
         with self._lock:
             state = self._states.get(name)
@@ -151,14 +151,14 @@ class Jobs:
             for state in list(self._states.values())
         ]
 
-    def let_end(self) -> None:
+    def begin_shutdown(self) -> None:
         """Stop arming jobs, and stop logging their failures: the agent is shutting down."""
         with self._lock:
             self._stopping = True
 
     def stop(self) -> None:
         """Stop arming jobs and end the scheduler; running ones are not waited for."""
-        self.let_end()
+        self.begin_shutdown()
         # A shutdown during the scheduler's round loses the job that it has just begun. The pause prevents another
         # round, and get_jobs() waits for the end of this one.
         self._scheduler.pause()
@@ -178,30 +178,30 @@ class Jobs:
             state.last_run = boot_time_s()
             state.next_run = None
             state.again = False
-        pause_s = PERIOD_UNKNOWN_S
+        pause_s = FALLBACK_INTERVAL_S
         try:
             state.result = state.work() or "done"
-            pause_s = _seconds(state)
+            pause_s = _interval_of(state)
             state.trouble.over()
         except Exception as error:
             state.result = f"failed: {cause_of(error)}"
             if not self._stopping:
                 state.trouble.failed(f"Job {state.name} {state.result}", unexpected=not isinstance(error, ClusterError))
             with suppress(Exception):
-                pause_s = _seconds(state)
+                pause_s = _interval_of(state)
         finally:
             state.took_s = boot_time_s() - state.last_run
             with self._lock:
-                self._arm(state, 0.0 if state.again else _aligned(pause_s, boot_time_s()))
+                self._arm(state, 0.0 if state.again else _align_to_tick(pause_s, boot_time_s()))
 
 
-def _aligned(pause_s: float, now: float) -> float:
+def _align_to_tick(pause_s: float, now: float) -> float:
     """Return the pause that ends on the common tick nearest to its own end, s."""
-    if pause_s < TOGETHER_S or pause_s % TOGETHER_S:
+    if pause_s < COMMON_TICK_S or pause_s % COMMON_TICK_S:
         return pause_s
-    return round((now + pause_s) / TOGETHER_S) * TOGETHER_S - now
+    return round((now + pause_s) / COMMON_TICK_S) * COMMON_TICK_S - now
 
 
-def _seconds(state: JobState) -> float:
+def _interval_of(state: JobState) -> float:
     """Return how long a job pauses now, s."""
     return state.period_s() if callable(state.period_s) else state.period_s

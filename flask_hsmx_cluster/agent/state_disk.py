@@ -9,12 +9,13 @@ from pathlib import Path
 
 from ..alarms import Alarm
 from ..errors import cause_of
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..readiness import Proof
 from ..sentence import Sentence
-from .cluster import Cluster
 from .manager import Manager
 from .scheduler import Periodic
+from .store.store import NodeStore
 
 JOB = "write to the state disk"
 #: Time between two test writes, s: while they succeed, and while they fail.
@@ -29,8 +30,9 @@ class StateDiskManager(Manager):
 
     URGENT_JOBS = (JOB,)
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+    def __init__(self, store: NodeStore, heartbeat: HeartbeatService) -> None:
+        self._store = store
+        self._heartbeat = heartbeat
         self._proof = Proof("state_disk", Sentence("State disk"))
         self._write_started_at: float | None = None
 
@@ -39,7 +41,7 @@ class StateDiskManager(Manager):
 
     def probe(self) -> str:
         """Write one block through to the disk."""
-        store = self._cluster.store.path
+        store = self._store.path
         self._write_started_at = boot_time_s()
         try:
             _write_beside(store)
@@ -55,15 +57,13 @@ class StateDiskManager(Manager):
         return text
 
     def proofs(self) -> Iterator[Proof]:
-        if self._cluster.role() == "passive":
+        if self._heartbeat.role == "passive":
             yield self._proof
 
     def alarms(self) -> Iterator[Alarm]:
         started_at = self._write_started_at
         if started_at is not None and boot_time_s() - started_at > MAX_WRITE_AGE_S - WRITE_INTERVAL_S:
-            text: str = Sentence(
-                "The disk of %(path)s does not complete a write.", path=self._cluster.store.path.parent
-            )
+            text: str = Sentence("The disk of %(path)s does not complete a write.", path=self._store.path.parent)
         elif self._proof.observed_at is not None and not self._proof.holds:
             text = self._proof.text
         else:

@@ -12,7 +12,8 @@ from typing import Any
 
 from .. import user
 from ..agent.cluster import Cluster
-from ..agent.store.store import PeerInfo
+from ..agent.config import AgentConfig
+from ..agent.store.store import NodeStore, PeerInfo
 from ..core.rpc.client import read_json, result_from_dict
 from ..core.rpc.dispatch import Dispatcher, UnknownRequest
 from ..core.rpc.envelope import (
@@ -29,6 +30,7 @@ from ..core.rpc.envelope import Request as SealedRequest
 from ..core.rpc.request import PeerRequest, Reply
 from ..core.settings.keys import Key
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..sentence import Sentence, with_keys
 from ..settings.model import Settings
 from ..settings.revisions import RevisionState
@@ -73,8 +75,18 @@ class PeerRPC:
     :param post: sends bytes to the peer, see :func:`.http_client.post`.
     """
 
-    def __init__(self, cluster: Cluster, post: http_client.Post = http_client.post) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        post: http_client.Post,
+    ) -> None:
         self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         self._post = post
         self._lock = threading.Lock()
         self._receiver: Receiver | None = None
@@ -110,20 +122,20 @@ class PeerRPC:
                 Sentence("There is no other gateway in the cluster."),
                 Sentence("Join the second gateway with a pairing code."),
             )
-        facts = cluster.store.peer()
-        http_port = facts.http_port if facts and facts.node_id == peer.node_id else cluster.config.http_port
-        seen = cluster.heartbeat.snapshot()
+        info = self._store.peer()
+        http_port = info.http_port if info and info.node_id == peer.node_id else self._config.http_port
+        snapshot = self._heartbeat.snapshot()
 
         def routes(of: Settings) -> list[PeerRoute]:
             by_kind = routes_between(of, node_id, peer.node_id)
-            return [by_kind[kind] for kind in cluster.best_first(by_kind, seen["paths"])]
+            return [by_kind[kind] for kind in cluster.best_first(by_kind, snapshot["paths"])]
 
-        ways = routes(settings)
+        candidates = routes(settings)
         if revision_state.there is not None:  # it takes requests from the link addresses of its own settings
             theirs = routes(revision_state.there.settings)
-            switched = seen["peer"] and seen["peer"]["revision"] == revision_state.applied.number
-            ways = [*ways, *theirs] if switched else [*theirs, *ways]
-        return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(ways)), cluster.store.keys())
+            switched = snapshot["peer"] and snapshot["peer"]["revision"] == revision_state.applied.number
+            candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
+        return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(candidates)), self._store.keys())
 
     def ask(
         self,
@@ -184,7 +196,7 @@ class PeerRPC:
     def _ask_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         key = target.keys[0]
         own_id = self._cluster.node_id
-        path = self._cluster.config.peer_path
+        path = self._config.peer_path
         for _ in range(MAX_CHALLENGES + 1):
             incarnation = self._incarnations.get(target.node_id, NO_INCARNATION)
             sealed, request = seal_request(key, own_id, target.node_id, incarnation, payload)
@@ -218,7 +230,7 @@ class PeerRPC:
 
         :raises RequestRefused: it is not a request of this cluster; nothing else is said.
         """
-        store = self._cluster.store
+        store = self._store
         foreign = self._cluster.foreign or self._cluster.replaced
         try:
             receiver = self._receiver_of(self._cluster.node_id)
@@ -243,7 +255,9 @@ class PeerRPC:
         """Return the answer to a request that has come over another link before. Nothing is carried out twice."""
         if not self._cluster.is_peer_address(address, loopback=False):
             return None
-        return next((answer for asked, by, answer in list(self._answered) if asked == data and by != address), None)
+        return next(
+            (answer for request, source, answer in list(self._answered) if request == data and source != address), None
+        )
 
     def _carry_out(self, request: SealedRequest, address: str) -> Json:
         try:
@@ -316,9 +330,9 @@ class PeerRPC:
 
     def _note(self, sender: str, data: Json) -> None:
         """Store the facts that the peer sends with each message."""
-        facts = peer_facts(data.get("facts"))
-        if facts is not None and facts.node_id == sender and self._is_member(sender):
-            self._cluster.store.note_peer(facts)
+        info = peer_facts(data.get("facts"))
+        if info is not None and info.node_id == sender and self._is_member(sender):
+            self._store.note_peer(info)
 
 
 def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:

@@ -87,8 +87,8 @@ MI = 1024 * 1024
         ("Control socket line", f"{control.MAX_LINE // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s"),
         (
             "Control socket load",
-            f"{control_server.MAX_CONCURRENT} requests at a time ({control_server.MAX_PATIENT} "
-            f"slow), {control_server.MAX_WAITING} queued, {control_server.MAX_SLOW} slow",
+            f"{control_server.MAX_CONCURRENT} requests at a time ({control_server.MAX_SLOW_REQUESTS} "
+            f"slow), {control_server.MAX_WAITING} queued, {control_server.MAX_SLOW_CALLERS} slow",
         ),
         ("Worker messages", f"{LONGEST_LINE // MI} MiB"),
         ("Forms", f"{access.MAX_FORM // MI} MiB"),

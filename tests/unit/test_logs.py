@@ -190,12 +190,12 @@ def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytes
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
     event_log.event("alarm_certificate", "warning", "It ends in 5 days.")
-    alarms.look([alarm("warning", "It ends in 5 days.")], 5.0)
-    alarms.look([alarm("warning", "It ends in 5 days.")], 10.0)
-    alarms.look([alarm("warning", "It ends in 4 days.")], 20.0)
-    alarms.look([alarm("critical", "It ends today.")], 30.0)
-    alarms.look([alarm("critical", "It ends today.")], 40.0)
-    alarms.look([], 50.0)
+    alarms.update([alarm("warning", "It ends in 5 days.")], 5.0)
+    alarms.update([alarm("warning", "It ends in 5 days.")], 10.0)
+    alarms.update([alarm("warning", "It ends in 4 days.")], 20.0)
+    alarms.update([alarm("critical", "It ends today.")], 30.0)
+    alarms.update([alarm("critical", "It ends today.")], 40.0)
+    alarms.update([], 50.0)
     assert levels(caplog) == [
         (30, "It ends in 5 days. Renew it."),
         (40, "It ends today. Renew it."),
@@ -207,16 +207,16 @@ def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogC
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
     for now in (5.0, 10.0):
-        alarms.look([alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
-    alarms.look([], 20.0)
+        alarms.update([alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
+    alarms.update([], 20.0)
     assert [level for level, _text in levels(caplog)] == [logging.INFO, logging.INFO]
 
 
 def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
     for now in (5.0, 15.0):
-        alarms.look([alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
-        alarms.look([], now + 5)
+        alarms.update([alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
+        alarms.update([], now + 5)
     assert levels(caplog) == []
 
 
@@ -225,8 +225,8 @@ def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture) -> None
     first = alarm("warning", "Cause.", "peer")
     second = alarm("critical", "More.", "degraded")
     for now in (5.0, 10.0, 15.0):
-        alarms.look([second | {"cause": "peer"}, first], now)
-    alarms.look([second], 40.0)
+        alarms.update([second | {"cause": "peer"}, first], now)
+    alarms.update([second], 40.0)
     assert [text for _level, text in levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
-    alarms.look([second], 45.0)
+    alarms.update([second], 45.0)
     assert levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"

@@ -63,9 +63,9 @@ class Agent:
         self.managers: list[Manager] = []
         self.control: Dispatcher[ControlRequest[Any]] = Dispatcher(ControlRequest)
         self.cluster = Cluster(config, store, heartbeat, address_setter)
-        self.rpc = PeerRPC(self.cluster, post)
+        self.rpc = PeerRPC(self.cluster, config, store, heartbeat, post)
         self.membership = MembershipManager(self.cluster, store, heartbeat, self.managers, wake)
-        readiness = ReadinessManager(self.cluster, self.rpc, self.managers, wake)
+        readiness = ReadinessManager(config, store, heartbeat, self.rpc, self.managers, wake)
         self.failover = FailoverManager(
             self.cluster, store, heartbeat, self.rpc, readiness, self.managers, exit_process
         )
@@ -83,7 +83,7 @@ class Agent:
         for part in (
             self.membership,
             HealthChecks(config, heartbeat, self.managers),
-            StateDiskManager(self.cluster),
+            StateDiskManager(store, heartbeat),
             readiness,
             self.failover,
             self.failover.peer_maintenance,

@@ -163,5 +163,5 @@ class StatusReporter(Manager):
         may_have_cause = len(alarms) > 1 or (alarms and maintenance_left_s(self._store) > 0)
         if may_have_cause or self._peer_maintenance.is_announced:  # otherwise no snapshot wakes the heartbeat loop
             alarms = self._explain_alarms(alarms, self._take_snapshot())
-        self._alarm_log.look(alarms, boot_time_s())
+        self._alarm_log.update(alarms, boot_time_s())
         return f"{len(alarms)} alarms"

@@ -58,6 +58,14 @@ class Argument:
         """The exact type of the JSON value: a bool is no int."""
         return _PYTHON_TYPES.get(self.schema.get("type", ""), dict)
 
+    def fits(self, value: object) -> bool:
+        """Return whether the receiver accepts a value."""
+        try:
+            values.read(self.hint, value)
+        except ValueError:
+            return False
+        return True
+
 
 @dataclass_transform(kw_only_default=True, frozen_default=True)
 class Arguments:

@@ -9,27 +9,29 @@ import pytest
 from flask_hsmx_cluster.agent import active_gateway
 from flask_hsmx_cluster.agent.active_gateway import ActiveGateway
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.peer.rpc import UnreadableReply
+from flask_hsmx_cluster.values import write
 
 ACTIVE = {"id": "b", "name": "gateway-b", "role": "active", "term": 7, "since_s": 600.0, "why": "it was asked"}
 PASSIVE = {"id": "a", "name": "gateway-a", "role": "passive", "term": 6, "since_s": 5.0, "why": "has just started"}
 
 
 class Wire:
-    """Carries requests to the handler that was registered last."""
+    """Answers each request with what ``handler`` returns, checked as the other gateway's reply is."""
 
-    asked = 0
+    requests = 0
 
-    def handle(self, _verb: str, handler: Any) -> None:
-        self.handler = handler
-
-    def ask(self, _verb: str, timeout_s: float) -> Any:
-        self.asked += 1
-        return self.handler("a", {})
+    def send(self, request: Any) -> Any:
+        self.requests += 1
+        try:
+            return request.read_reply(write(self.handler()))
+        except ValueError:
+            raise UnreadableReply from None
 
 
 @pytest.fixture
 def wire(monkeypatch: Any) -> Any:
-    monkeypatch.setattr(active_gateway, "WAIT_S", 60)
+    monkeypatch.setattr(active_gateway, "FIRST_REPLY_TIMEOUT_S", 60)
     monkeypatch.setattr(active_gateway, "boot_time_s", lambda: 1000.0)
     return Wire()
 
@@ -38,14 +40,15 @@ def test_both_gateways_say_the_same_and_each_term_is_asked_for_once(wire: Any) -
     node = dict(ACTIVE)
     passive = ActiveGateway(wire, dict)
     active = ActiveGateway(wire, lambda: {"node": node})
+    wire.handler = active.get_active_term
     expected = {"id": "b", "name": "gateway-b", "since_s": 600.0, "why": "it was asked"}
     assert active.status(node, PASSIVE) == passive.status(PASSIVE, node) == passive.status(PASSIVE, node) == expected
-    assert wire.asked == 1
+    assert wire.requests == 1
     node |= {"term": 9, "since_s": 1.0, "why": "it was preferred"}
     assert passive.status(PASSIVE, node) == active.status(node, PASSIVE) != expected
 
 
-def refuse(_sender: str, _arguments: Any) -> None:
+def refuse() -> None:
     raise RequestRefused("The other gateway does not understand the request.")
 
 
@@ -53,10 +56,10 @@ def refuse(_sender: str, _arguments: Any) -> None:
 def test_an_old_version_or_a_bad_answer_leaves_the_name_alone(wire: Any, answer: Any) -> None:
     passive = ActiveGateway(wire, dict)
     good = {"term": 7, "since_s": 1.0, "why": "it was asked"}
-    wire.handler = refuse if answer is None else lambda _sender, _arguments: answer and good | answer
+    wire.handler = refuse if answer is None else lambda: answer and good | answer
     for _ in range(2):
         assert passive.status(PASSIVE, ACTIVE) == {"id": "b", "name": "gateway-b", "since_s": None, "why": ""}
-    assert wire.asked == 1
+    assert wire.requests == 1
 
 
 def test_no_gateway_is_known_to_be_active(wire: Any) -> None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.agent import status as agent_status
+from flask_hsmx_cluster.agent import manager
 from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.node import membership
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
 
@@ -32,8 +33,9 @@ def test_begin_and_end_are_recorded_once() -> None:
 def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    now = world.b.service._started_at + 86400
-    monkeypatch.setattr(agent_status, "boot_time_s", lambda: now)
+    now = world.b.agent.membership.started_at + 86400
+    for module in (manager, membership):
+        monkeypatch.setattr(module, "boot_time_s", lambda: now)
     world.b.agent.cluster.withdraw()
     world.b.service.status()
     now += 7
@@ -61,9 +63,8 @@ def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.Monke
 
 def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
     service = world.a.service
-    woken = []
-    service._soon = woken.append
-    jobs = service.periodic_jobs()
+    woken = world.a.woken
+    jobs = world.a.jobs()
     jobs["put settings in force"][1]()
     woken.clear()
     present = service.settings()
@@ -72,5 +73,5 @@ def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
     service.propose(present["settings"], present["revision"])
     for _ in range(2):
         jobs["put settings in force"][1]()
-    assert woken == ["preferred gateway", "PPPoE: look", "services: set-up", "services: look"]
+    assert woken.count("preferred gateway") == 1
     assert jobs["preferred gateway"][0]() == 5

@@ -230,7 +230,7 @@ def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeyp
     assert not world.edited("A", boot_hold_s=7)["delivered"]
     world.tap = lambda _to, _path, deliver: deliver()
     with monkeypatch.context() as disk:
-        disk.setattr(NodeStore, "save_heads", full)
+        disk.setattr(NodeStore, "save_revision_state", full)
         assert world.restart("B").heartbeat.role == "passive"
     deliver(world.a)
     assert hold_s(world.b) == 7
@@ -289,7 +289,7 @@ def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -
     heartbeat.membership = None
     heartbeat.role = "standalone"
     heartbeat.refuse = "There is no port lan0 on this gateway."
-    service.start()
+    world.b.agent.membership.resume()
     found = service.status()
     assert found["node"]["role"] == "standalone"
     assert found["node"]["phase"] == "out_of_force"
@@ -317,7 +317,7 @@ def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> 
     heartbeat.membership = None
     heartbeat.role = "standalone"
     heartbeat.refuse = "There is no port lan0 on this gateway."
-    service.start()
+    world.b.agent.membership.resume()
     service.leave(force=True)
     found = service.status()
     assert found["alarms"] == []
@@ -353,6 +353,8 @@ def test_status_has_the_documented_keys(world: World) -> None:
         "cluster",
         "paths",
         "virtual_ips",
+        "router_advertisements",
+        "preference",
         "alarms",
         "readiness",
         "jobs",

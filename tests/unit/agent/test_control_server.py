@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import json
 import os
 import select
@@ -30,43 +29,43 @@ from flask_hsmx_cluster.control import (
     error_from_dict,
     result_from_dict,
 )
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.heartbeat.selector import LoopEnded, LoopSilent
 from flask_hsmx_cluster.renewal.guide import KINDS
 from flask_hsmx_cluster.replication.quarantine.bulk import ACTIONS
+from tests.declarations import declarations
 from tests.waiting import within
 
 
-class FakeService:
-    """Answers every verb with its name and arguments."""
+class EchoDispatcher(Dispatcher):
+    """Answers every request with its name and arguments, unless a test has set ``reply``."""
 
     def __init__(self) -> None:
+        super().__init__(ControlRequest)
+        self._declarations = {declaration.wire_name: declaration for declaration in declarations(ControlRequest)}
         self.gate = threading.Event()
         self.gate.set()
         self.failure: Exception | None = None
+        self.reply: Any = None
 
-    def __getattr__(self, verb: str) -> Any:
-        if verb not in VERBS:
-            raise AttributeError(verb)
-
-        def carry_out(**arguments: Any) -> dict[str, Any]:
-            self.gate.wait(10)
-            if self.failure:
-                raise self.failure
-            return {"verb": verb, "arguments": arguments}
-
-        return carry_out
+    def dispatch(self, request: Any) -> Any:
+        self.gate.wait(10)
+        if self.failure:
+            raise self.failure
+        return self.reply or {"verb": request.wire_name, "arguments": request.to_json()}
 
 
 @pytest.fixture
-def service() -> FakeService:
-    return FakeService()
+def service() -> EchoDispatcher:
+    return EchoDispatcher()
 
 
 @pytest.fixture
-def server(tmp_path: Path, service: FakeService) -> Iterator[ControlServer]:
+def server(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
     config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
-    server = ControlServer(config, service, lambda address: address == "10.9.0.2")  # type: ignore[arg-type]
+    server = ControlServer(config, service, lambda address: address == "10.9.0.2")
     server.start()
     yield server
     service.gate.set()
@@ -74,10 +73,10 @@ def server(tmp_path: Path, service: FakeService) -> Iterator[ControlServer]:
 
 
 @pytest.fixture
-def rated(tmp_path: Path, service: FakeService) -> Iterator[ControlServer]:
+def rated(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
     """A server for which no time passes: nobody's rate recovers, however slow the machine is."""
     config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
-    server = ControlServer(config, service, lambda address: address == "10.9.0.2", clock=lambda: 0.0)  # type: ignore[arg-type]
+    server = ControlServer(config, service, lambda address: address == "10.9.0.2", clock=lambda: 0.0)
     server.start()
     yield server
     server.stop()
@@ -106,18 +105,6 @@ def raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, An
 
 def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
     return raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
-
-
-def test_every_verb_of_the_client_is_served_and_no_other() -> None:
-    from flask_hsmx_cluster.agent.api import AgentAPI
-
-    for verb in VERBS.values():
-        signature = inspect.signature(getattr(AgentAPI, verb.name))
-        signature.bind(None, **verb.arguments)
-        signature.bind(None, **{name: None for name, argument in verb.arguments.items() if argument.required})
-        for name, argument in verb.arguments.items():
-            if "default" in argument.schema and name in signature.parameters:
-                assert signature.parameters[name].default == argument.schema["default"], (verb.name, name)
 
 
 def test_the_table_names_signals_and_choices_that_exist() -> None:
@@ -223,7 +210,9 @@ def test_a_caller_that_vanishes_harms_nothing(server: ControlServer) -> None:
     assert client(server).call("status")
 
 
-def test_concurrency_is_bounded_and_leaves_room_for_the_operator(server: ControlServer, service: FakeService) -> None:
+def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
+    server: ControlServer, service: EchoDispatcher
+) -> None:
     service.gate.clear()
     answers: list[dict[str, Any]] = []
     threads = [
@@ -243,7 +232,7 @@ def test_concurrency_is_bounded_and_leaves_room_for_the_operator(server: Control
 
 
 def test_those_who_wait_for_the_other_gateway_leave_room_for_everything_else(
-    server: ControlServer, service: FakeService
+    server: ControlServer, service: EchoDispatcher
 ) -> None:
     """Pages that show a comparison ask again and again; while the other gateway was silent they took all places."""
     service.gate.clear()
@@ -256,16 +245,16 @@ def test_those_who_wait_for_the_other_gateway_leave_room_for_everything_else(
     threads = [threading.Thread(target=look, args=each) for each in verbs]
     for thread in threads:
         thread.start()
-    _wait_for(lambda: len(answers) == len(verbs) - control_server.MAX_PATIENT)
+    _wait_for(lambda: len(answers) == len(verbs) - control_server.MAX_SLOW_REQUESTS)
     assert all("are waiting" in answer["error"]["message"] for answer in answers)
-    assert server._places._value >= control_server.MAX_RELAYED + 2  # type: ignore[attr-defined]
+    assert server._free_slots._value >= control_server.MAX_RELAYED + 2
     service.gate.set()
     for thread in threads:
         thread.join(10)
-    assert sum(answer["ok"] for answer in answers) == control_server.MAX_PATIENT
+    assert sum(answer["ok"] for answer in answers) == control_server.MAX_SLOW_REQUESTS
 
 
-def test_more_than_all_places_wait_for_one(server: ControlServer, service: FakeService) -> None:
+def test_more_than_all_places_wait_for_one(server: ControlServer, service: EchoDispatcher) -> None:
     service.gate.clear()
     answers: list[dict[str, Any]] = []
 
@@ -275,7 +264,7 @@ def test_more_than_all_places_wait_for_one(server: ControlServer, service: FakeS
     threads = [threading.Thread(target=look) for _ in range(control_server.MAX_CONCURRENT + 1)]
     for thread in threads:
         thread.start()
-    _wait_for(lambda: server._places._value == 0)  # type: ignore[attr-defined]
+    _wait_for(lambda: server._free_slots._value == 0)
     threads[-1].join(0.1)
     assert not answers
     service.gate.set()
@@ -288,7 +277,7 @@ def test_more_than_all_places_wait_for_one(server: ControlServer, service: FakeS
 def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
     server: ControlServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, seconds in (("PROMPT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
+    for name, seconds in (("FAST_READ_TIMEOUT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
         monkeypatch.setattr(control_server, name, seconds)
     with contextlib.ExitStack() as stack:
         held = [stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) for _ in range(20)]
@@ -296,13 +285,13 @@ def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
             connection.connect(str(server._path))
             connection.sendall(b'{"verb"')
         assert client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
-        _wait_for(lambda: len(select.select(held, [], [], 0)[0]) >= len(held) - control_server.MAX_SLOW)
+        _wait_for(lambda: len(select.select(held, [], [], 0)[0]) >= len(held) - control_server.MAX_SLOW_CALLERS)
         answers = [json.loads(connection.recv(65536)) for connection in select.select(held, [], [], 0)[0]]
-    assert len(answers) == len(held) - control_server.MAX_SLOW
+    assert len(answers) == len(held) - control_server.MAX_SLOW_CALLERS
     assert {answer["error"]["code"] for answer in answers} == {"refused"}
     assert all("half-sent" in answer["error"]["message"] for answer in answers)
-    slow = server._slow[os.getuid()]
-    _wait_for(lambda: slow._value == control_server.MAX_SLOW)  # type: ignore[attr-defined]
+    slow = server._slow_callers[os.getuid()]
+    _wait_for(lambda: slow._value == control_server.MAX_SLOW_CALLERS)
 
 
 def test_a_line_may_come_in_pieces(server: ControlServer) -> None:
@@ -310,7 +299,7 @@ def test_a_line_may_come_in_pieces(server: ControlServer) -> None:
         connection.settimeout(10)
         connection.connect(str(server._path))
         for piece in (b'{"verb"', b': "sta', b'tus"}', b"\n"):
-            time.sleep(2 * control_server.PROMPT_S)
+            time.sleep(2 * control_server.FAST_READ_TIMEOUT_S)
             connection.sendall(piece)
         assert json.loads(connection.recv(65536))["ok"]
 
@@ -323,7 +312,7 @@ def test_rate_is_limited(rated: ControlServer) -> None:
 
 
 def test_errors_keep_their_type_and_bugs_show_no_traceback(
-    server: ControlServer, service: FakeService, caplog: pytest.LogCaptureFixture
+    server: ControlServer, service: EchoDispatcher, caplog: pytest.LogCaptureFixture
 ) -> None:
     service.failure = ChecksFailed([Finding("key", "text", "remedy", "field")])
     with pytest.raises(ChecksFailed) as failed:
@@ -337,7 +326,7 @@ def test_errors_keep_their_type_and_bugs_show_no_traceback(
 
 
 def test_an_agent_that_is_being_stopped_is_taken_for_one_that_is_not_there(
-    server: ControlServer, service: FakeService
+    server: ControlServer, service: EchoDispatcher
 ) -> None:
     service.failure = LoopEnded("The agent is being stopped.")
     with pytest.raises(AgentUnavailable, match="cut off"):
@@ -365,7 +354,7 @@ def test_findings_of_any_shape_can_be_shown() -> None:
 
 def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: ControlServer, tmp_path: Path) -> None:
     config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
-    second = ControlServer(config, FakeService())  # type: ignore[arg-type]
+    second = ControlServer(config, EchoDispatcher())
     with pytest.raises(ConfigError, match="Another agent"):
         second.start()
     server.stop()
@@ -380,7 +369,7 @@ def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: Contro
 
 def test_stop_ends_the_thread(tmp_path: Path) -> None:
     config = AgentConfig(str(tmp_path), str(tmp_path / "s"), "5.3", node_name="A")
-    server = ControlServer(config, FakeService())  # type: ignore[arg-type]
+    server = ControlServer(config, EchoDispatcher())
     server.start()
     server.stop()
     assert not server._thread.is_alive()
@@ -389,7 +378,7 @@ def test_stop_ends_the_thread(tmp_path: Path) -> None:
 
 def _wait_until_free(server: ControlServer) -> None:
     """One place is held for the next caller."""
-    _wait_for(lambda: server._places._value == control_server.MAX_CONCURRENT - 1)  # type: ignore[attr-defined]
+    _wait_for(lambda: server._free_slots._value == control_server.MAX_CONCURRENT - 1)
 
 
 def _wait_for(condition: Any) -> None:
@@ -416,11 +405,13 @@ def test_a_flood_from_the_network_leaves_the_other_gateway_its_rate(rated: Contr
     _flood(rated, "peer", "10.9.0.2")
 
 
-def test_an_answer_that_no_caller_would_read_to_its_end_is_refused(server: ControlServer, service: FakeService) -> None:
-    service.status = lambda: {"text": "x" * MAX_LINE}  # type: ignore[attr-defined]
+def test_an_answer_that_no_caller_would_read_to_its_end_is_refused(
+    server: ControlServer, service: EchoDispatcher
+) -> None:
+    service.reply = {"text": "x" * MAX_LINE}
     with pytest.raises(RequestRefused, match="too long"):
         client(server).call("status")
-    service.status = lambda: {"text": "x" * (MAX_LINE // 2)}  # type: ignore[attr-defined]
+    service.reply = {"text": "x" * (MAX_LINE // 2)}
     assert len(client(server).call("status")["text"]) == MAX_LINE // 2
 
 

@@ -17,8 +17,8 @@ FAILS = """
 from flask_hsmx_cluster.agent import main as process
 from flask_hsmx_cluster.errors import NetworkError
 
-def start(service):
-    service._heartbeat.snapshot()
+def start(agent, jobs):
+    agent.heartbeat.snapshot()
     raise {error}
 
 process.schedule_jobs = start

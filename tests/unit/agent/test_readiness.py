@@ -9,8 +9,12 @@ import pytest
 
 from flask_hsmx_cluster.agent import readiness, state_disk
 from flask_hsmx_cluster.agent.manager import Manager
+from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.agent.workers import FilesProcess, ServicesProcess
+from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.heartbeat.proofs import no_peer
+from flask_hsmx_cluster.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.readiness import Proof
 from flask_hsmx_cluster.renewal.manager import RenewalManager
@@ -108,9 +112,22 @@ DECLARED = {
 }
 
 
-def declare(gateway, **config):
-    cluster = gateway.agent.cluster
-    cluster.config = replace(cluster.config, **config)
+def declare(gateway, **changes):
+    """Give the agent the declarations of the features that such a configuration starts."""
+    config = replace(gateway.config, **changes)
+    gateway.agent.get(readiness.ReadinessManager)._config = config
+    idle = Agent(
+        config,
+        gateway.store,
+        gateway.heartbeat,
+        parts={FilesProcess: FilesProcess(), ServicesProcess: ServicesProcess(), ServicesClient: ServicesClient(None, pytest.fail)},
+        wake=pytest.fail,
+        job_status=list,
+        exit_process=pytest.fail,
+        post=pytest.fail,
+    )
+    register_features(idle)
+    Part(gateway).declarations = lambda: [part for manager in idle.managers for part in manager.declarations()]
 
 
 @pytest.mark.parametrize("part", DECLARED)
@@ -177,7 +194,7 @@ def test_a_failover_waits_for_a_proof_that_is_on_its_way(world, monkeypatch):
 def test_a_refusal_names_a_dead_peer_and_nothing_that_follows_from_it(world, monkeypatch, force):
     Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
     monkeypatch.setattr(
-        world.a.agent.get(RenewalManager), "demand_safe", lambda: pytest.fail("it would blame the renewal")
+        world.a.agent.get(RenewalManager), "check_handover", lambda: pytest.fail("it would blame the renewal")
     )
     snapshot = world.a.heartbeat.snapshot
     world.a.heartbeat.snapshot = lambda: snapshot() | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
@@ -204,7 +221,7 @@ def test_a_failed_proof_blocks_the_failback(world):
 
 
 def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
-    del failing.b.agent.rpc._handlers["proofs"]
+    del failing.b.agent.rpc.handlers._declarations["proofs"]
     run_job(failing.a, readiness.JOB)
     (line,) = failing.a.service.status()["readiness"]["proofs"]
     assert "reports no proofs" in line["text"]
@@ -257,7 +274,7 @@ def test_a_gateway_that_dies_during_the_warm_up_is_not_called_slow(world, monkey
         monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: dead)
         raise RequestRefused("B confirms writes too slowly.")
 
-    world.a.service._warm_up = die
+    Part(world.a).prepare_handover = die
     with pytest.raises(RequestRefused, match="B is unreachable") as refusal:
         world.a.service.failover()
     assert "when the other gateway is reachable" in refusal.value.remedy

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster import models as m
-from flask_hsmx_cluster.agent.recovery_mode import RecoveryDispatcher, put_aside
+from flask_hsmx_cluster.agent.recovery_mode import RecoveryDispatcher, archive_store
 from flask_hsmx_cluster.agent.store.sqlite import StoreDamaged, StoreError, damaged
 from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerInfo
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
@@ -139,9 +139,9 @@ def test_it_answers_everybody_and_is_reset_on_request(path: Path) -> None:
     service = RecoveryDispatcher(str(path.parent), damaged(path, "a test"), left.set)
     for verb in ("status", "failover", "take_over"):
         with pytest.raises(StoreDamaged, match="is damaged"):
-            getattr(service, verb)()
+            service.read(verb, {})
     assert not left.is_set()
-    kept = Path(service.repair()["kept"])
+    kept = Path(service.repair_store()["kept"])
     assert left.is_set()
     assert kept.name == "node.sqlite.damaged-1"
     assert kept.exists()
@@ -151,7 +151,7 @@ def test_it_answers_everybody_and_is_reset_on_request(path: Path) -> None:
     store.check_integrity()
     assert store.revision_state() is None, "in no cluster"
     store.close()
-    assert put_aside(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
+    assert archive_store(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
 
 
 def test_a_store_of_a_later_version_says_what_to_do_and_is_put_aside_on_request(path: Path) -> None:
@@ -164,10 +164,10 @@ def test_a_store_of_a_later_version_says_what_to_do_and_is_put_aside_on_request(
     NodeStore(path).close()
 
 
-def test_what_beginning_anew_does_not_mend_is_not_put_aside(path: Path) -> None:
+def test_what_beginning_anew_does_not_mend_is_not_archive_store(path: Path) -> None:
     service = RecoveryDispatcher(str(path.parent), StoreError("The disk is full.", "Free some space."), pytest.fail)
     with pytest.raises(StoreError, match="disk is full"):
-        service.repair()
+        service.repair_store()
     assert path.exists()
 
 

@@ -37,9 +37,9 @@ def test_a_job_apart_runs_while_all_others_wait_for_a_database_that_stands_still
 
     try:
         for number in range(THREADS):
-            jobs.every(f"data {number}", 3600, wait)
+            jobs.add_periodic(f"data {number}", 3600, wait)
         waiting.wait(30)
-        jobs.every("health", 3600, lambda: looked.set() or "looked", apart=True)
+        jobs.add_periodic("health", 3600, lambda: looked.set() or "looked", urgent=True)
         assert looked.wait(30)
         assert not answered.is_set()
     finally:
@@ -69,7 +69,7 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
     jobs: Jobs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The scheduler dropped that run, and nobody armed the job any more."""
-    run = Runs(lambda: jobs.soon("x"))
+    run = Runs(lambda: jobs.wake("x"))
     counted = threading.Event()
     count = ThreadPoolExecutor._run_job_success
 
@@ -78,7 +78,7 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
         count(*arguments)
 
     monkeypatch.setattr(ThreadPoolExecutor, "_run_job_success", count_late)
-    jobs.every("x", 3600, run)
+    jobs.add_periodic("x", 3600, run)
     try:
         assert run.next()
         assert run.next()
@@ -88,20 +88,20 @@ def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_
 
 def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
     run = Runs()
-    jobs.every("x", lambda: jobs.soon("x") or 3600.0, run)
+    jobs.add_periodic("x", lambda: jobs.wake("x") or 3600.0, run)
     assert run.next()
     assert run.next()
 
 
 def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
     """A renewal reads from the node store how often it is to be looked at."""
-    monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.PERIOD_UNKNOWN_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.FALLBACK_INTERVAL_S", 0.0)
 
     def period_s() -> float:
         raise StoreError("The node store cannot be used: disk I/O error")
 
     run = Runs()
-    jobs.every("x", period_s, run)
+    jobs.add_periodic("x", period_s, run)
     assert run.next()
     assert run.next()
 
@@ -115,9 +115,9 @@ def test_a_job_that_the_agents_end_makes_fail_is_not_in_the_log(jobs: Jobs, capl
         ended.wait(30)
         raise OSError("the heartbeat has ended")
 
-    jobs.every("data", 3600, work)
+    jobs.add_periodic("data", 3600, work)
     assert begun.wait(30)
-    jobs.let_end()
+    jobs.begin_shutdown()
     ended.set()
     assert within(30, lambda: jobs.as_dicts()[0]["took_ms"] is not None)
     assert caplog.records == []
@@ -132,7 +132,7 @@ def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
         ran.append(run.done.acquire(blocking=False))
 
     run = Runs(second_thread)
-    jobs.every("x", 3600, run)
+    jobs.add_periodic("x", 3600, run)
     assert run.next()
     assert ran == [False]
 
@@ -145,7 +145,7 @@ def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
     run = Runs()
     clock = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
     monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.datetime", clock)
-    jobs.every("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
+    jobs.add_periodic("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
     monkeypatch.undo()
     jobs.rearm()
     assert run.next()
