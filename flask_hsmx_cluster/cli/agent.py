@@ -16,19 +16,25 @@ import click
 from flask import current_app
 from flask.cli import ScriptInfo
 
+from .. import extension
 from .. import worker as worker_module
-from ..cli.base import call
 from ..core.cli.base import (
     Command,
+    Output,
     Section,
     echo,
     group,
-    print_json,
+    may_prompt,
+    send,
     subcommand,
 )
+from ..core.health.status import Status
+from ..core.health.text import describe_role
+from ..core.i18n.formats import format_milliseconds
+from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
+from ..core.rpc.request import arguments_of
 from ..decision.graceful_restart import MAX_RESTART_S
 from ..errors import AgentUnavailable, ConfigError
-from ..extension import agent_config, state
 from ..hooks import HookRunner
 from ..installation import host_app
 from ..linux import file_io
@@ -36,26 +42,23 @@ from ..services.config import RUNNER_FD
 from ..settings.cli_options import Time
 from ..startup.config import LAST_GOOD, AppConfig, find_state_dir, read_saved, take_next
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
-from ..text import status as words
 from ..translate import gettext as _
-from ..values import Json
-from ..verbs import RESTART_TIME
 from .group import cluster
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
-MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
+MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
 #: Polling interval for the new agent, and the extra time allowed for its first answer, s.
-LOOK_INTERVAL_S = 0.1
-FIRST_ANSWER_S = 5.0
+POLL_INTERVAL_S = 0.1
+FIRST_REPLY_TIMEOUT_S = 5.0
 #: Key of ``ScriptInfo.data`` for the environment as it was before the app was loaded.
 _ENVIRONMENT = "hsmx_cluster.environment"
 
 
 @group("agent", Section.INSTALL, order=10, invoke_without_command=True)
 @click.pass_context
-def _agent(context: click.Context) -> None:
+def agent_group(context: click.Context) -> None:
     """Run, install or restart the agent.
 
     Without a subcommand, this process becomes the agent.
@@ -64,50 +67,47 @@ def _agent(context: click.Context) -> None:
         run_agent(context.ensure_object(ScriptInfo))
 
 
-@subcommand(_agent)
+@subcommand(agent_group)
 @click.option(
     "--within-s",
     type=Time("s"),
     help="How long the other gateway waits before it takes over: "
-    "{minimum} to {maximum} (default: {default}).".format_map(RESTART_TIME.schema),
+    "{minimum} to {maximum} (default: {default}).".format_map(arguments_of(RestartAgent)["within_s"].schema),
 )
-def _restart(within_s: int | None, as_json: bool) -> None:
+def _restart(within_s: int | None) -> Output:
     """Restart the agent without a failover.
 
     Use it after an upgrade, for example. The virtual IPs stay in place.
     """
-    asked = time.monotonic()
-    within_s = call("restart", **({} if within_s is None else {"within_s": within_s}))["within_s"]
-    status = _wait_for_new_agent(asked, within_s)
-    deadline = time.monotonic() + within_s
+    requested_at = time.monotonic()
+    timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
+    status = _wait_for_new_agent(requested_at, timeout_s)
+    deadline = time.monotonic() + timeout_s
     while awaits_app(status) and time.monotonic() < deadline:  # the next command must not meet a second restart
-        status = _wait_for_new_agent(asked, MAX_RESTART_S)
+        status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
     if awaits_app(status):
         echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
-    took_s = time.monotonic() - asked
-    node = status["node"]
-    if as_json:
-        return print_json({"took_s": round(took_s, 2), "role": node["role"]})
-    return echo(
-        _(
-            "The agent is back after %(time)s. This gateway is %(role)s.",
-            time=words.milliseconds(took_s * 1000),
-            role=words.role(node["role"]),
-        )
+    took_s = time.monotonic() - requested_at
+    role = status["node"]["role"]
+    message = _(
+        "The agent is back after %(time)s. This gateway is %(role)s.",
+        time=format_milliseconds(took_s * 1000),
+        role=describe_role(role),
     )
+    return Output({"took_s": round(took_s, 2), "role": role}, message)
 
 
-def _wait_for_new_agent(started_after: float, timeout_s: float) -> Json:
+def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
     """Return the status of an agent that has started after a monotonic time.
 
     :raises AgentUnavailable: none answers in time.
     """
-    deadline = time.monotonic() + timeout_s + FIRST_ANSWER_S
+    deadline = time.monotonic() + timeout_s + FIRST_REPLY_TIMEOUT_S
     while time.monotonic() < deadline:
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
         max_age_s = time.monotonic() - started_after
         with suppress(AgentUnavailable):
-            status = call("status")
+            status = send(GetStatus())
             if status["node"]["agent_up_s"] < max_age_s:
                 return status
     raise AgentUnavailable(
@@ -123,7 +123,7 @@ def hook_runner() -> tuple[str, ...]:
     return (*before, "hooks") if last == "agent" else ()
 
 
-def demand_directory(state_dir: Path) -> None:
+def make_state_dir(state_dir: Path) -> None:
     """Make the state directory.
 
     :raises ConfigError: the present user may not write there, for example since the agent was once started by root.
@@ -151,13 +151,13 @@ def run_agent(info: ScriptInfo) -> NoReturn:
     """
     environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
     if descriptor := os.environ.pop(REPORT_FD, ""):
-        _report(info, environment).send(int(descriptor))
+        _make_report(info, environment).send(int(descriptor))
     state_dir = find_state_dir()
     config = take_next(state_dir)
     failure = loader = None
     if config is None and (config := read_saved(state_dir)):
         _reset_signals()
-        loader = Loader.fork(partial(_report, info, environment))
+        loader = Loader.fork(partial(_make_report, info, environment))
         if report := loader.wait(APP_TIMEOUT_S):
             config = report.config or config
             failure = report.failure
@@ -169,11 +169,11 @@ def run_agent(info: ScriptInfo) -> NoReturn:
 
 def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     with info.load_app().app_context():
-        config = agent_config(hook_runner())
+        config = extension.agent_config(hook_runner())
     return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
 
 
-def _report(info: ScriptInfo, environment: dict[str, str]) -> Report:
+def _make_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
     try:
         return Report(_load_config(info, environment))
     except Exception as error:
@@ -181,14 +181,17 @@ def _report(info: ScriptInfo, environment: dict[str, str]) -> Report:
 
 
 def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:
-    demand_directory(Path(config.agent.state_dir))
-    descriptors = {CONFIG_FD: _pass_on(config.agent.to_json()), LAUNCH_FD: _pass_on(launch.to_json())}
+    make_state_dir(Path(config.agent.state_dir))
+    descriptors = {
+        CONFIG_FD: _write_memory_file(config.agent.to_json()),
+        LAUNCH_FD: _write_memory_file(launch.to_json()),
+    }
     _reset_signals()
     command = worker_module.command("flask_hsmx_cluster.agent")
-    os.execve(command[0], command, {**MEMORY, **os.environ, **config.variables, **descriptors})
+    os.execve(command[0], command, {**MALLOC_SETTINGS, **os.environ, **config.variables, **descriptors})
 
 
-def _pass_on(text: str) -> str:
+def _write_memory_file(text: str) -> str:
     """Return the descriptor of an anonymous file. Others could read a password in an argument or a variable."""
     descriptor = file_io.memory_file("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "w", closefd=False) as file:
@@ -205,23 +208,22 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-@subcommand(_agent)
+@subcommand(agent_group)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def _repair(yes: bool, as_json: bool) -> None:
+def _repair(yes: bool) -> Output:
     """Reset a damaged node store.
 
     The damaged file is kept. This gateway is then no longer in a cluster and must join again.
     """
-    if not yes and not as_json and sys.stdin.isatty():
+    if not yes and may_prompt():
         echo(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
         click.confirm(_("Reset the node store?"), abort=True)
-    answer = call("repair")
-    if as_json:
-        return print_json(answer)
-    echo(_("The damaged file is kept as %(path)s. The agent is restarting.", path=answer["kept"]))
-    return echo(
-        _("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints.")
-    )
+    return Output(send(RepairStore()), _print_repaired)
+
+
+def _print_repaired(result: RepairResult) -> None:
+    echo(_("The damaged file is kept as %(path)s. The agent is restarting.", path=result["kept"]))
+    echo(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
 
 
 @cluster.command("hooks", cls=Command, hidden=True)
@@ -232,4 +234,4 @@ def _hooks() -> None:
         sys.exit("This process is started by the agent.")
     app = current_app._get_current_object()  # type: ignore[attr-defined]
     with socket.socket(fileno=int(descriptor)) as connection:
-        HookRunner(app, state().hooks, connection).serve()
+        HookRunner(app, extension.state().hooks, connection).serve()

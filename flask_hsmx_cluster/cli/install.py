@@ -2,36 +2,45 @@
 
 from __future__ import annotations
 
-import sys
+from typing import TYPE_CHECKING
 
 import click
 from flask.cli import ScriptInfo
 
+from .. import extension
 from ..core.cli.base import (
+    Output,
     Section,
     command,
     echo,
     print_finding,
-    print_json,
     subcommand,
 )
-from ..extension import state
 from ..installation import machine
 from ..translate import gettext as _
-from .agent import _agent
+from .agent import agent_group
+
+if TYPE_CHECKING:
+    from ..installation.checks import MachineReport
 
 
-def _print_changes(setup: machine.Installer, as_json: bool) -> None:
-    if as_json:
-        return print_json({"changes": [vars(change) for change in setup.changes], "restart_web": setup.restart_web})
-    for change in setup.changes:
+def _report_changes(installer: machine.Installer) -> Output:
+    reply = {"changes": [vars(change) for change in installer.changes], "restart_web": installer.restart_web}
+    return Output(reply, lambda _reply: _print_changes(installer))
+
+
+def _print_changes(installer: machine.Installer) -> None:
+    for change in installer.changes:
         echo(f"{change.what}: {change.now}")
-    if not setup.changes:
+    if not installer.changes:
         echo(_("Nothing to change."))
-    return None
+    if installer.restart_web:
+        echo(_("If the web app is running, restart it now so that it gets its new group."))
+    if installer.renewed:
+        echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
 
 
-@subcommand(_agent)
+@subcommand(agent_group)
 @click.option(
     "--environment-file",
     "environment_files",
@@ -40,37 +49,33 @@ def _print_changes(setup: machine.Installer, as_json: bool) -> None:
     help="File with the environment variables that your app needs, for systemd.",
 )
 @click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
-def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> None:
+def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     """Install and start the systemd unit.
 
     Run this as root.
     """
-    config = state().config
-    found = click.get_current_context().find_object(ScriptInfo)
-    setup = machine.Installer(config)
-    setup.install(machine.site_of(config, found.app_import_path if found else None, environment_files), pppoe)
-    _print_changes(setup, as_json)
-    if not as_json and setup.restart_web:
-        echo(_("If the web app is running, restart it now so that it gets its new group."))
-    if not as_json and setup.renewed:
-        echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
+    config = extension.state().config
+    script = click.get_current_context().find_object(ScriptInfo)
+    installer = machine.Installer(config)
+    installer.install(machine.site_of(config, script.app_import_path if script else None, environment_files), pppoe)
+    return _report_changes(installer)
 
 
-@subcommand(_agent)
+@subcommand(agent_group)
 @click.option("--purge", is_flag=True, help="Also remove the agent's user, group and state directory.")
 @click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
-def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
+def _uninstall(purge: bool, force: bool) -> Output:
     """Stop the agent and remove its unit.
 
     Run this as root.
     """
-    setup = machine.Installer(state().config)
-    setup.uninstall(purge, force)
-    _print_changes(setup, as_json)
+    installer = machine.Installer(extension.state().config)
+    installer.uninstall(purge, force)
+    return _report_changes(installer)
 
 
 @command(Section.INSTALL, order=20)
-def check(as_json: bool) -> None:
+def check() -> Output:
     """Check this machine's installation.
 
     Run this as root.
@@ -78,12 +83,11 @@ def check(as_json: bool) -> None:
     from ..installation import checks  # it loads the database's driver
 
     report = checks.check_machine()
-    if as_json:
-        print_json(report.as_dict())
-    else:
-        for step in report.steps:
-            echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
-            for finding in step.findings:
-                print_finding(finding)
-    if report.failed:
-        sys.exit(1)
+    return Output(report.as_dict(), lambda _reply: _print_report(report), report.failed)
+
+
+def _print_report(report: MachineReport) -> None:
+    for step in report.steps:
+        echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
+        for finding in step.findings:
+            print_finding(finding)

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 
 import click
 
 from ..core.cli.base import (
+    Output,
     Section,
     echo,
     group,
     print_finding,
-    print_json,
     subcommand,
 )
-from ..errors import Finding
-from ..extension import firewall as firewall_report
-from . import text as words
+from . import text
+from .api import FirewallReport
+from .host_app import firewall_report
 
 
 @group("firewall", Section.CONFIGURE, order=40, short_help="Show and check firewall rules.")
@@ -24,7 +25,7 @@ def firewall() -> None:
     """Show and check firewall rules."""
 
 
-_PEERS = click.option(
+_peers_option = click.option(
     "--peer",
     "peers",
     multiple=True,
@@ -34,39 +35,41 @@ _PEERS = click.option(
 
 
 @subcommand(firewall)
-@_PEERS
-@click.option("--format", "form", type=click.Choice(["table", "nft", "iptables"]), default="table")
-def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
+@_peers_option
+@click.option("--format", "output_format", type=click.Choice(["table", "nft", "iptables"]), default="table")
+def _rules(peers: tuple[str, ...], output_format: str) -> Output:
     """Print the rules the other gateway needs."""
-    report = firewall_report(peers)
-    if as_json:
-        return print_json(report)
+    return Output(firewall_report(peers), partial(_print_rules, output_format))
+
+
+def _print_rules(output_format: str, report: FirewallReport) -> None:
     if not report["rules"]:
         echo("There is no other gateway yet. Give its addresses with --peer.", err=True)
         sys.exit(1)
-    if form != "table":
-        return click.echo(report["nftables" if form == "nft" else "iptables"], nl=False)
+    if output_format != "table":
+        click.echo(report["nftables"] if output_format == "nft" else report["iptables"], nl=False)
+        return
     for rule in report["rules"]:
-        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {words.use(rule)}")
-    return echo(words.versions(report))
+        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.use(rule)}")
+    echo(text.versions(report))
 
 
 @subcommand(firewall)
-@_PEERS
-def _check(peers: tuple[str, ...], as_json: bool) -> None:
+@_peers_option
+def _check(peers: tuple[str, ...]) -> Output:
     """Find rules that allow too much.
 
     Lists the rules that open the cluster's ports to more than the other gateway. Exits with 1 if there are any.
     """
     report = firewall_report(peers)
-    if as_json:
-        print_json({"findings": report["findings"], "closes": report["closes"], "table": report["table"]})
-    else:
-        for finding in report["findings"]:
-            print_finding(Finding(**finding))
-        for text in filter(None, (words.closing(report), words.table(report))):
-            echo(text)
-        if not report["findings"]:
-            echo("No rule allows more than single addresses.")
-    if report["findings"]:
-        sys.exit(1)
+    summary = {"findings": report["findings"], "closes": report["closes"], "table": report["table"]}
+    return Output(summary, lambda _summary: _print_findings(report), failed=bool(report["findings"]))
+
+
+def _print_findings(report: FirewallReport) -> None:
+    for finding in report["findings"]:
+        print_finding(finding)
+    for line in filter(None, (text.closing(report), text.table(report))):
+        echo(line)
+    if not report["findings"]:
+        echo("No rule allows more than single addresses.")

@@ -5,46 +5,50 @@ from __future__ import annotations
 import json
 import re
 import time
+from functools import partial
 from pathlib import Path
 
 import click
 from flask.cli import with_appcontext
 
-from ..cli.base import call, int_range
 from ..core.cli.base import (
     Command,
+    Output,
     Section,
     command,
     echo,
     listed_in,
     print_json,
+    send,
+    wants_json,
 )
+from ..core.cli.options import int_range
+from ..core.node.api import EventList, EventQuery, ListEvents
+from ..core.web.state import state
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..extension import state
 from ..linux import file_io
 from ..signals import event_recorded
 from ..translate import format_time
-from ..values import Json
-from ..verbs import EVENT_LIMIT, VERBS
-from . import support_file, text
+from . import api, support_file, text
 from .config import INCIDENT_ID, SPANS
 
 #: Polling interval for events, s.
 WATCH_INTERVAL_S = 2.0
-_span = click.option(
+_span_option = click.option(
     "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="The time span that ends now."
 )
 
 
 @command(Section.STATE, order=20)
-@click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
+@click.option("--limit", type=int_range(EventQuery, "limit"), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
-def events(limit: int, before: int | None, as_json: bool) -> None:
+def events(limit: int, before: int | None) -> Output:
     """List events, newest first."""
-    found = call("events", limit=limit, before=before)
-    if as_json:
-        return print_json(found)
-    for event in found["events"]:
+    return Output(send(ListEvents(limit=limit, before=before)), _print_events)
+
+
+def _print_events(reply: EventList) -> None:
+    for event in reply["events"]:
         sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
         by = f" (by {event['user']})" if event.get("user") else ""
         echo(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
@@ -60,10 +64,10 @@ def events(limit: int, before: int | None, as_json: bool) -> None:
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
 
-    def show(_sender: object, **event: object) -> None:
+    def print_event(_sender: object, **event: object) -> None:
         echo(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
 
-    with event_recorded.connected_to(show):
+    with event_recorded.connected_to(print_event):
         while True:
             try:
                 after = state().send_events(after)
@@ -76,74 +80,80 @@ def watch(after: int | None, once: bool) -> None:
 
 
 @command(Section.STATE, order=40)
-@_span
-@click.option("--limit", type=int_range(VERBS["history"].arguments["limit"]), default=20, show_default=True)
-@click.option("--before", type=int_range(VERBS["history"].arguments["before"]), help="Continue an earlier list.")
-def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
+@_span_option
+@click.option("--limit", type=int_range(api.GetHistory, "limit"), default=20, show_default=True)
+@click.option("--before", type=int_range(api.GetHistory, "before"), help="Continue an earlier list.")
+def history(span: str, limit: int, before: int | None) -> Output:
     """Show roles and incidents over time."""
-    found = call("history", span=span, limit=limit, **{"before": before} if before else {})
-    if as_json:
-        return print_json(found)
-    for lane in found["lanes"]:
+    request = (
+        api.GetHistory(span=span, limit=limit, before=before) if before else api.GetHistory(span=span, limit=limit)
+    )
+    return Output(send(request), partial(_print_history, span))
+
+
+def _print_history(span: str, history: api.History) -> None:
+    for lane in history["lanes"]:
         echo(f"{lane['name']}: {'; '.join(text.totals(lane['periods']))}")
-    for gap in found.get("gaps", ()):
+    for gap in history.get("gaps", ()):
         echo(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.gap_title(gap)}")
         echo(f"    {text.gap_reason(gap)}")
-    echo(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {found['total']}")
-    for entry in found["incidents"]:
-        outage = f" (outage {text.outage(entry)})" if entry["outage"] else ""
-        at = format_time(entry["at"], "seconds")
-        sign = text.incident_sign(entry)[1]
-        echo(f"{at} {sign} {entry['id']}  {text.title(entry)}{outage}")
-        echo(f"    {text.reason(entry)}")
-    if found["before"]:
-        echo(f"Older ones: flask cluster history --span {span} --before {found['before']}")
-    return _say_problem(found)
+    echo(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {history['total']}")
+    for incident in history["incidents"]:
+        outage = f" (outage {text.outage(incident)})" if incident["outage"] else ""
+        sign = text.incident_sign(incident)[1]
+        echo(f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {text.title(incident)}{outage}")
+        echo(f"    {text.reason(incident)}")
+    if history["before"]:
+        echo(f"Older ones: flask cluster history --span {span} --before {history['before']}")
+    if history["problem"]:
+        echo(f"! {history['problem']}")
 
 
 @command(Section.STATE, order=50)
 @click.argument("link", metavar="[ID]", default="")
-def incident(link: str, as_json: bool) -> None:
+def incident(link: str) -> Output:
     """Show an incident of both gateways.
 
     Without an ID it shows the last failover.
     """
     if not re.fullmatch(INCIDENT_ID, link):
         raise RequestRefused("That is not the ID of an incident.", "`flask cluster history` lists the IDs.")
-    found = call("incident", id=link)
-    if as_json:
-        return print_json(found)
-    echo(f"{text.title(found)}, {format_time(found['at'], 'seconds')} (incident {found['id']})")
-    echo(text.reason(found))
-    if found["outage"]:
-        echo(f"Outage: {text.outage(found)}. {text.outage_method(found)}")
-    for event in found["events"]:
+    return Output(send(api.GetIncident(id=link)), _print_incident)
+
+
+def _print_incident(incident: api.IncidentDetails) -> None:
+    echo(f"{text.title(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
+    echo(text.reason(incident))
+    if incident["outage"]:
+        echo(f"Outage: {text.outage(incident)}. {text.outage_method(incident)}")
+    for event in incident["events"]:
         by = f" (by {event['user']})" if event["user"] else ""
         sign = text.sign(event["severity"])[1]
         echo(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
         for line in event["evidence"]:
             echo(f"{'':15}- {line}")
-    for note in text.clock_notes(found):
+    for note in text.clock_notes(incident):
         echo(note)
-    if found["omitted"]:
-        echo(f"Events that are not shown: {found['omitted']}")
-    return _say_problem(found)
+    if incident["omitted"]:
+        echo(f"Events that are not shown: {incident['omitted']}")
+    if incident["problem"]:
+        echo(f"! {incident['problem']}")
 
 
 @command(Section.STATE, order=60)
-@_span
-def graphs(span: str, as_json: bool) -> None:
+@_span_option
+def graphs(span: str) -> Output:
     """Show round trip, loss, lag and WAL kept.
 
     With --json it prints every point of the graphs.
     """
-    found = call("graphs", span=span)
-    if as_json:
-        return print_json(found)
+    return Output(send(api.GetGraphs(span=span)), _print_graphs)
+
+
+def _print_graphs(graphs: api.Graphs) -> None:
     for name, (title, _hint) in text.metrics().items():
-        figures = text.summary(name, found["series"][name])
+        figures = text.summary(name, graphs["series"][name])
         echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
-    return None
 
 
 @command(Section.STATE, order=90)
@@ -152,7 +162,7 @@ def graphs(span: str, as_json: bool) -> None:
     type=click.Path(dir_okay=False, path_type=Path),
     help="The file to write. By default it is named after the time.",
 )
-def support(output: Path | None, as_json: bool) -> None:
+def support(output: Path | None) -> Output:
     """Write one file for support.
 
     It has status, events, settings without secrets, log and versions of both gateways. With --json and without
@@ -160,24 +170,20 @@ def support(output: Path | None, as_json: bool) -> None:
     """
     if output is not None and output.exists() and not output.is_file():
         raise RequestRefused(f"{output} is not a regular file.", "Name a file, or print the content with --json.")
-    found = support_file.collect(call)
-    if as_json and output is None:
-        return print_json(found)
+    content = support_file.collect()
+    if wants_json() and output is None:
+        return Output(content, print_json)
     path = output or Path(support_file.file_name())
     try:
-        file_io.write(path, json.dumps(found, indent=1))
+        file_io.write(path, json.dumps(content, indent=1))
     except OSError as error:
         raise RequestRefused(
             f"{path} cannot be written: {cause_of(error)}.", "Name another place with --output."
         ) from None
-    if as_json:
-        return print_json({"file": str(path), "missing": found["missing"]})
+    return Output({"file": str(path), "missing": content["missing"]}, lambda _reply: _print_written(path, content))
+
+
+def _print_written(path: Path, content: api.SupportFile) -> None:
     echo(f"Wrote {path}.")
-    for missing in found["missing"]:
+    for missing in content["missing"]:
         echo(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")
-    return None
-
-
-def _say_problem(found: Json) -> None:
-    if found["problem"]:
-        echo(f"! {found['problem']}")

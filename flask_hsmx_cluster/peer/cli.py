@@ -7,25 +7,30 @@ from contextlib import suppress
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
+    Output,
     Section,
     command,
     echo,
+    may_prompt,
     print_finding,
-    print_json,
+    send,
+    wants_json,
 )
-from ..core.cli.options import Parsed
-from ..errors import ClusterError, Finding
+from ..core.cli.options import Parsed, yes_option
+from ..core.i18n.formats import format_duration, strip_prefix_length
+from ..core.node.api import GetStatus
+from ..core.settings.json_form import LinkEndJson, SettingsJson, VirtualIPJson
+from ..errors import ClusterError
 from ..settings import fields, parsing
 from ..settings import model as settings
-from ..settings.cli_options import Time, ends
+from ..settings.api import GetSettings, PreflightReport, RunPreflight
+from ..settings.cli_options import Time, link_options
 from ..settings.cli_saving import (
-    checked,
+    require_valid,
 )
-from ..text import status as words
-from ..values import Json
-from . import text as peer_words
+from ..settings.model import LinkKind
+from . import api, text
 
 
 @command(Section.MEMBERSHIP, order=20)
@@ -37,7 +42,7 @@ from . import text as peer_words
     type=Parsed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
     help="Address that is always on the active gateway. Give one or two.",
 )
-@ends
+@link_options
 @click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
 @click.option(
     "--ping-pongs",
@@ -62,59 +67,73 @@ from . import text as peer_words
     "--reference",
     "references",
     multiple=True,
-    type=Parsed("ADDRESS", lambda text: str(fields.reference(text))),
+    type=Parsed("ADDRESS", lambda typed: str(fields.reference(typed))),
     help="Address that a healthy gateway can reach. Give up to four.",
 )
 def create(
-    virtual_ips: tuple[Json, ...],
-    sync: Json,
-    backup: Json | None,
-    service: Json | None,
-    references: tuple[str, ...],
+    virtual_ips: tuple[VirtualIPJson, ...],
+    sync: LinkEndJson,
+    backup: LinkEndJson | None,
+    service: LinkEndJson | None,
+    heartbeat_ms: int,
+    ping_pongs: int,
+    lease_s: int,
+    boot_hold_s: int,
+    announce_refresh_s: int,
     stale_wait: int | None,
-    as_json: bool,
-    **numbers: int,
-) -> None:
+    references: tuple[str, ...],
+) -> Output:
     """Create a cluster and print a pairing code."""
-    node = call("status")["node"]
-    ends = {"sync": sync, "backup": backup, "service": service}
-    wanted = {
-        "cluster_id": "",
-        "nodes": [{"node_id": node["id"], "name": node["name"]}],
-        "virtual_ips": list(virtual_ips),
-        "links": [{"kind": kind, "ends": {node["id"]: end}} for kind, end in ends.items() if end],
-        "advanced": {**numbers, "stale_wait_s": stale_wait, "references": list(references)},
-    }
-    checked(wanted, node["id"])
-    answer = call("create", settings=wanted)
-    if as_json:
-        return print_json(answer)
-    echo("The cluster is created and this gateway is active.")
-    _print_code(answer, words.bare(sync["address"]))
+    node = send(GetStatus())["node"]
+    new_settings = SettingsJson(
+        cluster_id="",
+        nodes=[{"node_id": node["id"], "name": node["name"]}],
+        virtual_ips=list(virtual_ips),
+        links=[{"kind": kind, "ends": {node["id"]: end}} for kind, end in _by_kind(sync, backup, service).items()],
+        advanced={
+            "heartbeat_ms": heartbeat_ms,
+            "ping_pongs": ping_pongs,
+            "lease_s": lease_s,
+            "boot_hold_s": boot_hold_s,
+            "announce_refresh_s": announce_refresh_s,
+            "stale_wait_s": stale_wait,
+            "references": list(references),
+        },
+    )
+    require_valid(new_settings, node["id"])
+
+    def print_created(code: api.PairingCode) -> None:
+        echo("The cluster is created and this gateway is active.")
+        _print_code(code, strip_prefix_length(sync["address"]))
+
+    return Output(send(api.CreateCluster(settings=new_settings)), print_created)
+
+
+def _by_kind(sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None) -> dict[LinkKind, LinkEndJson]:
+    """Return the link addresses that were given, by the kind of link."""
+    ends: dict[LinkKind, LinkEndJson | None] = {"sync": sync, "backup": backup, "service": service}
+    return {kind: end for kind, end in ends.items() if end}
 
 
 @command(Section.MEMBERSHIP, order=30)
-def pairing_code(as_json: bool) -> None:
+def pairing_code() -> Output:
     """Print a new pairing code."""
-    answer = call("pairing_code")
-    if as_json:
-        return print_json(answer)
-    _print_code(answer, "ADDRESS")
+    return Output(send(api.CreatePairingCode()), _print_code)
 
 
-def _print_code(answer: Json, address: str) -> None:
-    echo(f"Pairing code: {answer['code']}  (valid for {words.duration(answer['expires_in_s'])}, for one gateway)")
+def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDRESS") -> None:
+    echo(f"Pairing code: {reply['code']}  (valid for {format_duration(reply['expires_in_s'])}, for one gateway)")
     echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
 
 @command(Section.MEMBERSHIP, order=40)
 @click.argument("address", type=Parsed("ADDRESS[:PORT]", fields.peer))
 @click.argument("code", default="-")
-@ends
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@link_options
+@yes_option
 def join(
-    address: str, code: str, sync: Json, backup: Json | None, service: Json | None, yes: bool, as_json: bool
-) -> None:
+    address: str, code: str, sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None, yes: bool
+) -> Output:
     """Join the cluster of another gateway.
 
     This gateway's shared data is archived, and replaced with the other gateway's.
@@ -128,38 +147,39 @@ def join(
         click.echo("Pairing code: ", nl=False, err=True)
     if code == "-":
         code = sys.stdin.readline().strip()
-    ends = {"sync": sync, "backup": backup, "service": service}
-    arguments = {"address": address, "code": code, "ends": {kind: end for kind, end in ends.items() if end}}
+    ends = {str(kind): end for kind, end in _by_kind(sync, backup, service).items()}
+    preview_request = api.PreviewJoin(address=address, code=code, ends=ends)
     # A script that captures the output would wait at a question that nobody sees.
     is_watched = prompted or (at_terminal and sys.stdout.isatty() and sys.stderr.isatty())
-    if is_watched and not yes and not as_json:
-        preview = call("join_preview", **arguments)
+    if is_watched and not yes and not wants_json():
+        preview = send(preview_request)
         # A script that was started at a terminal passes the code. Only a warning may stop it.
         if _print_preview(preview) and (prompted or preview["findings"]):
             click.confirm("Replace this gateway's data and join?", abort=True, err=True)
-    elif not as_json:
+    elif not wants_json():
         with suppress(ClusterError):  # the join reports its own errors
-            _print_preview(call("join_preview", **arguments))
-    answer = call("join", **arguments)
-    if as_json:
-        return print_json(answer)
-    echo(f"This gateway has joined the cluster of {answer['peer']}.")
-    for finding in answer["findings"]:
-        print_finding(Finding(**finding), err=True)
+            _print_preview(send(preview_request))
+    return Output(send(api.JoinCluster(address=address, code=code, ends=ends)), _print_joined)
 
 
-def _print_preview(preview: Json) -> bool:
+def _print_joined(result: api.JoinResult) -> None:
+    echo(f"This gateway has joined the cluster of {result['peer']}.")
+    for finding in result["findings"]:
+        print_finding(finding, err=True)
+
+
+def _print_preview(preview: api.JoinPreview) -> bool:
     """Print both gateways' shared data on the error output. Return whether any is shared."""
-    amounts = peer_words.amounts(preview)
+    amounts = text.amounts(preview)
     if not amounts:
         return False
-    echo(peer_words.consequence(preview), err=True)
+    echo(text.consequence(preview), err=True)
     lines = [("", f"{preview['own']['name']} (replaced)", f"{preview['peer']['name']} (kept)"), *amounts]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for label, own, peer in lines:
         echo(f"  {label:{widths[0]}}  {own:>{widths[1]}}  {peer:>{widths[2]}}", err=True)
     for finding in preview["findings"]:
-        print_finding(Finding(**finding), err=True)
+        print_finding(finding, err=True)
     return True
 
 
@@ -169,53 +189,50 @@ def _print_preview(preview: Json) -> bool:
     is_flag=True,
     help="Leave even if the other gateway is unreachable. If it is off, no gateway serves any more.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask.")
-def leave(force: bool, yes: bool, as_json: bool) -> None:
+@yes_option
+def leave(force: bool, yes: bool) -> Output:
     """Take this gateway out of the cluster.
 
     To remove a dead gateway, use `flask cluster replace` instead.
     """
-    before = call("status")
-    if not yes and not as_json and sys.stdin.isatty() and before["cluster"] is not None:
-        for line in words.leave_plan(before):
+    status = send(GetStatus())
+    if not yes and may_prompt() and status["cluster"] is not None:
+        for line in text.leave_plan(status):
             echo(f"- {line}")
         click.confirm("Leave the cluster?", abort=True)
-    answer = call("leave", force=force)
-    if as_json:
-        return print_json(answer)
-    echo(words.left(before, answer["peer_informed"]))
+    reply = send(api.LeaveCluster(force=force))
+    return Output(reply, text.describe_leaving(status, reply["peer_informed"]))
 
 
 @command(Section.MEMBERSHIP, order=50)
-@click.option("--yes", is_flag=True, help="Do not ask.")
-def replace(yes: bool, as_json: bool) -> None:
+@yes_option
+def replace(yes: bool) -> Output:
     """Replace a gateway that is gone for good.
 
     Removes the other gateway from the cluster and prints a pairing code for the new machine.
     """
-    before = call("status")
-    if not yes and not as_json and sys.stdin.isatty() and before["peer"] is not None:
-        for line in words.replace_plan(before):
+    status = send(GetStatus())
+    if not yes and may_prompt() and status["peer"] is not None:
+        for line in text.replace_plan(status):
             echo(f"- {line}")
-        click.confirm(f"Replace {before['peer']['name']}?", abort=True)
-    answer = call("replace")
-    if as_json:
-        return print_json(answer)
-    echo(f"{answer['replaced']} was removed from the cluster. This gateway continues alone.")
-    return _print_code(answer, "ADDRESS")
+        click.confirm(f"Replace {status['peer']['name']}?", abort=True)
+    return Output(send(api.ReplacePeer()), _print_replaced)
+
+
+def _print_replaced(result: api.ReplaceResult) -> None:
+    echo(f"{result['replaced']} was removed from the cluster. This gateway continues alone.")
+    _print_code(result)
 
 
 @command(Section.MEMBERSHIP, order=10)
-def preflight(as_json: bool) -> None:
+def preflight() -> Output:
     """Check this gateway without changing it."""
-    answer = call("preflight", settings=call("settings")["settings"])
-    findings = [Finding(**finding) for finding in answer["findings"]]
-    if as_json:
-        print_json(answer)
-    else:
-        for item in answer["checked"]:
-            echo(f"{'✓' if item['ok'] else '✕'} {item['text']}")
-        for finding in findings:
-            print_finding(finding)
-    if any(finding.blocking for finding in findings):
-        sys.exit(1)
+    report = send(RunPreflight(settings=send(GetSettings())["settings"]))
+    return Output(report, _print_preflight, failed=any(finding["blocking"] for finding in report["findings"]))
+
+
+def _print_preflight(report: PreflightReport) -> None:
+    for check in report["checked"]:
+        echo(f"{'✓' if check['ok'] else '✕'} {check['text']}")
+    for finding in report["findings"]:
+        print_finding(finding)

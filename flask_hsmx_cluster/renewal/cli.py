@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
+    Output,
     Section,
     echo,
     group,
-    print_json,
+    send,
     subcommand,
 )
-from ..values import Json
-from . import text as words
+from . import api, text
 
 
 @group("renewal", Section.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
@@ -26,46 +25,43 @@ def renewal() -> None:
 
 @subcommand(renewal)
 @click.option("--look", is_flag=True, help="Check both gateways' certificates first.")
-def _status(look: bool, as_json: bool) -> None:
+def _status(look: bool) -> Output:
     """Show both gateways and the next step."""
-    _print(call("renewal_look" if look else "renewal"), as_json)
+    return Output(send(api.ReadCertificates() if look else api.GetRenewal()), _print_renewal)
 
 
 @subcommand(renewal)
-@click.argument("kind", type=click.Choice(words.KINDS), default="certificate")
-def _begin(kind: str, as_json: bool) -> None:
+@click.argument("kind", type=click.Choice(text.KINDS), default="certificate")
+def _begin(kind: api.Kind) -> Output:
     """Start a certificate renewal or an upgrade."""
-    _print(call("renewal_begin", kind=kind), as_json)
+    return Output(send(api.BeginRenewal(kind=kind)), _print_renewal)
 
 
 @subcommand(renewal)
-def _end(as_json: bool) -> None:
+def _end() -> Output:
     """End the current renewal, finished or not."""
-    answer = call("renewal_end")
-    if as_json:
-        return print_json(answer)
-    return echo("The renewal has ended. Nothing else was changed.")
+    return Output(send(api.EndRenewal()), "The renewal has ended. Nothing else was changed.")
 
 
-def _print(report: Json, as_json: bool) -> None:
-    if as_json:
-        return print_json(report)
-    if report["kind"] is not None:
-        echo(f"{words.title(report['kind'])}. {words.headline(report)[1]}")
-        for step in words.steps(report):
-            echo(f"  {step.sign} {step.title}")
-            for text in filter(None, (step.text, step.note)):
-                echo(f"      {text}")
-            if step.key == "failover" and step.state == "now" and report["may_fail_over"]:
-                echo("      flask cluster failover")
-        for finding in report["checks"]:
-            echo(f"  {'✕' if finding['blocking'] else '!'} {finding['text']} {finding['remedy']}".rstrip())
-        if text := words.protocols(report):
-            echo(f"  {text}")
-    names = [gateway["name"] for gateway in report["gateways"]]
-    for at, name in enumerate(names):
-        echo(f"{name}:")
-        for line in words.lines(report):
-            cell = line.cells[at]
+def _print_renewal(renewal: api.RenewalStatus) -> None:
+    if renewal["kind"] is not None:
+        echo(f"{text.title(renewal['kind'])}. {text.headline(renewal)[1]}")
+        _print_progress(renewal)
+    for column, gateway in enumerate(renewal["gateways"]):
+        echo(f"{gateway['name']}:")
+        for line in text.lines(renewal):
+            cell = line.cells[column]
             echo(f"  {line.label}: {f'{cell.sign} ' if cell.sign else ''}{cell.text}")
-    return None
+
+
+def _print_progress(renewal: api.RenewalStatus) -> None:
+    for step in text.steps(renewal):
+        echo(f"  {step.sign} {step.title}")
+        for line in filter(None, (step.text, step.note)):
+            echo(f"      {line}")
+        if step.key == "failover" and step.state == "now" and renewal["may_fail_over"]:
+            echo("      flask cluster failover")
+    for finding in renewal["checks"]:
+        echo(f"  {'✕' if finding['blocking'] else '!'} {finding['text']} {finding['remedy']}".rstrip())
+    if protocols := text.protocols(renewal):
+        echo(f"  {protocols}")

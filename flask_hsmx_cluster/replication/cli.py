@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
+    Output,
     Section,
     command,
     echo,
     group,
     print_finding,
-    print_json,
+    send,
     subcommand,
 )
-from ..extension import state
-from ..installation.host_app import agent_config
-from ..text import status as words
-from . import text as data_words
+from ..core.health.status import Status
+from ..core.node.api import GetStatus
+from ..core.web.state import state
+from ..errors import Finding
+from . import api, text
+from .coverage import Coverage
+from .host_app import host_database
+
+if TYPE_CHECKING:
+    from .prepare import Preparation, Removal
 
 
 @group("database", Section.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")
@@ -28,125 +34,125 @@ def database() -> None:
     """Manage this gateway's PostgreSQL, the quarantine and archived data."""
 
 
-_dsn = click.option(
+_dsn_option = click.option(
     "--dsn",
     help="Superuser's connection string to the app's database. Default: the Unix socket, as the system user postgres.",
 )
-_credentials = click.option(
+_credentials_option = click.option(
     "--credentials",
     type=click.Path(path_type=Path),
     help="File with the agent's password. Default: database.json in the state directory.",
 )
 
 
-def _stored(credentials: Path | None) -> Path:
+def _credentials_path(credentials: Path | None) -> Path:
     return credentials or state().config.state_dir / "database.json"
 
 
 @subcommand(database)
-@_dsn
+@_dsn_option
 @click.option("--listen", multiple=True, metavar="ADDRESS", help="This gateway's address on the sync or backup link.")
-@_credentials
+@_credentials_option
 @click.option("--check", is_flag=True, help="Only report what is missing.")
-def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, check: bool, as_json: bool) -> None:
+def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, check: bool) -> Output:
     """Prepare PostgreSQL for replication.
 
     Run this once on each gateway. It lists the changes that it makes.
     """
-    from . import commands
+    from . import commands  # it loads the database's driver
 
-    found = agent_config()
-    url = found.database_url
+    config = state().agent_config()
     if check:
-        findings = commands.check(dsn, url, listen, found.scope)
-        if as_json:
-            print_json({"findings": [finding.as_dict() for finding in findings]})
-        elif not findings:
-            echo("PostgreSQL is ready.")
-        else:
-            for finding in findings:
-                print_finding(finding)
-        if any(finding.blocking for finding in findings):
-            sys.exit(1)
-        return
-    done = commands.prepare(dsn, url, listen, _stored(credentials))
-    if as_json:
-        return print_json(done.as_dict())
-    for change in done.changes:
+        findings = commands.check(dsn, config.database_url, listen, config.scope)
+        reply = {"findings": [finding.as_dict() for finding in findings]}
+        return Output(reply, lambda _reply: _print_findings(findings), any(finding.blocking for finding in findings))
+    preparation = commands.prepare(dsn, config.database_url, listen, _credentials_path(credentials))
+    return Output(preparation.as_dict(), lambda _reply: _print_preparation(preparation))
+
+
+def _print_findings(findings: list[Finding]) -> None:
+    for finding in findings:
+        print_finding(finding)
+    if not findings:
+        echo("PostgreSQL is ready.")
+
+
+def _print_preparation(preparation: Preparation) -> None:
+    for change in preparation.changes:
         before = f" (before: {change.before})" if change.before else ""
         echo(f"{change.what}: {change.after}{before}")
-    if not done.changes:
+    if not preparation.changes:
         echo("Nothing to change.")
-    if done.restart:
+    if preparation.restart:
         echo("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
 @subcommand(database)
-@_dsn
-@_credentials
+@_dsn_option
+@_credentials_option
 @click.option("--force", is_flag=True, help="Proceed even if this gateway has not left its cluster.")
-def unprepare(dsn: str | None, credentials: Path | None, force: bool, as_json: bool) -> None:
+def unprepare(dsn: str | None, credentials: Path | None, force: bool) -> Output:
     """Undo the preparation of PostgreSQL.
 
     Run this before you uninstall the extension.
     """
     from . import commands
 
-    done = commands.unprepare(dsn, state().database_url(), _stored(credentials), force)
-    if as_json:
-        return print_json(done.as_dict())
-    for what in done.removed:
-        echo(f"Removed: {what}")
-    for schema in done.kept:
+    removal = commands.unprepare(dsn, host_database().url(), _credentials_path(credentials), force)
+    return Output(removal.as_dict(), lambda _reply: _print_removal(removal))
+
+
+def _print_removal(removal: Removal) -> None:
+    for item in removal.removed:
+        echo(f"Removed: {item}")
+    for schema in removal.kept:
         echo(f"Kept: archived data of this gateway. To delete it: DROP SCHEMA {schema} CASCADE")
-    if not done.removed:
+    if not removal.removed:
         echo("Nothing to change.")
-    if done.restart:
+    if removal.restart:
         echo("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
 @subcommand(database)
-def _status(as_json: bool) -> None:
+def _status() -> Output:
     """Show the replication status."""
-    found = call("status")
-    if as_json:
-        return print_json(found["data"])
-    if found["cluster"] is None:
-        return echo("This gateway is not in a cluster.")
-    if found["data"] is None:
-        return echo("The database is not shared. To share it, run: flask cluster database prepare")
-    return print_data(data_words.describe(found))
+    status = send(GetStatus())
+    return Output(api.STATUS.of(status), lambda _data: _print_status(status))
 
 
-def print_data(summary: data_words.DataWords | None) -> None:
-    if summary is None:
-        return
-    echo(f"Data: {summary.sign} {summary.text} {summary.remedy}".rstrip())
-    if summary.progress:
-        echo(f"  {summary.progress}")
-    for label, value in summary.facts:
-        echo(f"  {label}: {value}")
+def _print_status(status: Status) -> None:
+    if status["cluster"] is None:
+        echo("This gateway is not in a cluster.")
+    elif api.STATUS.of(status) is None:
+        echo("The database is not shared. To share it, run: flask cluster database prepare")
+    elif (summary := text.describe(status)) is not None:
+        echo(f"Data: {summary.sign} {summary.text} {summary.remedy}".rstrip())
+        if summary.progress:
+            echo(f"  {summary.progress}")
+        for label, value in summary.facts:
+            echo(f"  {label}: {value}")
 
 
 @command(Section.DATA, order=30)
-def coverage(as_json: bool) -> None:
+def coverage() -> Output:
     """Show which tables and columns are shared.
 
     This works without the agent.
     """
-    found = state().coverage()
-    if as_json:
-        return print_json(found.as_dict())
-    for table in found.tables:
+    report = host_database().coverage()
+    return Output(report.as_dict(), lambda _reply: _print_coverage(report))
+
+
+def _print_coverage(coverage: Coverage) -> None:
+    for table in coverage.tables:
         rows = f" – rows: {table.rows}" if table.rows else ""
-        echo(f"{words.SHARED[table.kind][0]} {table.name}: {words.shared(table.kind)}{rows} ({table.why})")
+        echo(f"{text.SHARED[table.kind][0]} {table.name}: {text.describe_sharing(table.kind)}{rows} ({table.why})")
         for field in table.fields:
             why = f" ({field.why})" if field.why else ""
             key = ", key" if field.key else ""
-            echo(f"    {words.SHARED[field.kind][0]} {field.name}: {words.shared(field.kind)}{key}{why}")
-    for warning in found.warnings:
+            echo(f"    {text.SHARED[field.kind][0]} {field.name}: {text.describe_sharing(field.kind)}{key}{why}")
+    for warning in coverage.warnings:
         print_finding(warning)
-    echo(words.table_count(found.counts))
-    if not found.replicable:
-        echo(words.NOT_POSTGRESQL)
-    return None
+    echo(text.describe_table_counts(coverage.counts))
+    if not coverage.replicable:
+        echo(text.NOT_POSTGRESQL)

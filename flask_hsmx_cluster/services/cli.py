@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-from ..cli.base import call
 from ..core.cli.base import (
+    Output,
     Section,
     command,
     echo,
-    print_json,
+    send,
 )
-from . import text as services_words
+from ..core.health.status import Status
+from ..core.node.api import GetStatus
+from . import api, text
 
 
 @command(Section.STATE, order=70)
-def services(as_json: bool) -> None:
+def services() -> Output:
     """Show services, hooks and checks."""
-    found = call("status")
-    if as_json:
-        return print_json(found["services"] or {})
-    if found["cluster"] is None:
-        return echo("This gateway is not in a cluster.")
-    summary = services_words.describe(found)
-    if summary is None:
-        return echo("The firmware declares no services, hooks or checks.")
-    print_services(summary)
-    for row in summary.rows:
-        echo(f"  {row.sign} {row.name}: {row.text}")
+    status = send(GetStatus())
+    return Output(api.STATUS.of(status) or {}, lambda _services: _print_services(status))
 
 
-def print_services(summary: services_words.ServicesWords | None) -> None:
-    if summary is not None:
+def _print_services(status: Status) -> None:
+    if status["cluster"] is None:
+        echo("This gateway is not in a cluster.")
+    elif (summary := text.describe(status)) is None:
+        echo("The firmware declares no services, hooks or checks.")
+    else:
         echo(f"Services: {summary.sign} {summary.text} {summary.remedy}".rstrip())
+        for row in summary.rows:
+            echo(f"  {row.sign} {row.name}: {row.text}")

@@ -7,36 +7,45 @@ from typing import Any
 import click
 
 from ..core.cli.base import Function
-from ..core.cli.options import Parsed
+from ..core.cli.options import Parsed, int_range
 from . import fields, parsing
+from .api import SaveOptions
 
-END = Parsed("ADDRESS/PREFIX@PORT", fields.end)
+_LINK_END = Parsed("ADDRESS/PREFIX@PORT", fields.end)
 
 
-def ends(function: Function) -> Function:
+def link_options(function: Function) -> Function:
     """Add the options for this gateway's link addresses."""
     for name, required, text in (
         ("--service", False, "Own address in the guest network."),
         ("--backup", False, "Own address on the backup link."),
         ("--sync", True, "Own address on the sync link."),
     ):
-        function = click.option(name, type=END, required=required, help=text)(function)
+        function = click.option(name, type=_LINK_END, required=required, help=text)(function)
     return function
 
 
 class Time(click.types.IntParamType):
     """A duration, written in any unit and converted to a whole number of ``unit``."""
 
-    def __init__(self, unit: str, within: click.IntRange | None = None) -> None:
+    def __init__(self, unit: str, bounds: click.IntRange | None = None) -> None:
         self._unit = unit
-        self._number = within or click.INT
+        self._number = bounds or click.INT
         self.name = self._number.name
 
     def get_metavar(self, *args: Any, **options: Any) -> str:  # its arguments differ between versions of Click
         return "TIME"
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
         try:
-            return self._number.convert(parsing.parse_time(str(value), self._unit), param, ctx)
+            return int(self._number.convert(parsing.parse_time(str(value), self._unit), param, ctx))
         except ValueError as error:
             self.fail(str(error), param, ctx)
+
+
+confirm_option = click.option(
+    "--confirm-within",
+    type=Time("s", int_range(SaveOptions, "confirm_within_s")),
+    help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
+)
+dry_run_option = click.option("--dry-run", is_flag=True, help="Show what would change; save nothing.")

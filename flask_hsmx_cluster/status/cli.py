@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import click
 
-from ..cli.base import call, int_range
 from ..core.cli.base import (
     Command,
+    Output,
     Section,
     command,
     echo,
     get_login_name,
-    print_json,
+    send,
+    wants_json,
 )
+from ..core.cli.options import int_range, yes_option
+from ..core.health.text import describe_failover
+from ..core.i18n.formats import format_duration
+from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
+from ..core.rpc.request import arguments_of
 from ..errors import ClusterError, RequestRefused
+from ..settings.api import GetSettings
 from ..settings.cli_options import Time
-from ..text import promise as text_promise
-from ..text import status as words
-from ..verbs import MAINTENANCE_TIME, forced
+from ..text import promise as guarantees
+from ..text import status as text
 from . import nagios
 from .terminal import print_status
 
@@ -46,94 +52,90 @@ class _NagiosCommand(Command):
     is_flag=True,
     help="Print one line and exit as a Nagios plugin does: 0 OK, 1 warning, 2 critical, 3 unknown.",
 )
-def status(nagios_check: bool, as_json: bool) -> None:
+def status(nagios_check: bool) -> Output:
     """Show which gateway is active, and any alarms."""
-    found = call("status")
+    reply = send(GetStatus())
     if nagios_check:
-        nagios.report(*nagios.judge(found))
-    if as_json:
-        return print_json(found)
-    return print_status(found)
+        nagios.report(*nagios.evaluate(reply))
+    return Output(reply, print_status)
 
 
-_force = click.option("--force", is_flag=True, help="Fail over although the cluster is not ready.")
+_force_option = click.option("--force", is_flag=True, help="Fail over although the cluster is not ready.")
 
 
 @command(Section.OPERATE, order=10)
-@_force
-def failover(force: bool, as_json: bool) -> None:
+@_force_option
+def failover(force: bool) -> Output:
     """Fail over to the passive gateway.
 
     It is refused while `flask cluster status` says that a failover would not work.
     """
-    answer = call("failover", **forced(force))
-    if as_json:
-        return print_json(answer)
-    echo(words.failed_over(answer))
+    reply = send(FailOver(force=True) if force else FailOver())
+    return Output(reply, describe_failover(reply))
 
 
 @command(Section.OPERATE, order=20)
 @click.option("--by", default=get_login_name, help="Your name, for the event log.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
-def take_over(by: str, yes: bool, as_json: bool) -> None:
+@yes_option
+def take_over(by: str, yes: bool) -> Output:
     """Force this gateway to take over.
 
     This works only while it waits for an unreachable gateway, which may still be serving.
     """
-    before = call("status")
-    if not yes and words.may_take_over(before):
-        for line in words.take_over_plan(before):
-            echo(f"- {line}", err=as_json)
-        name = before["peer"]["name"]
-        if click.prompt("Type the other gateway's name to take over anyway", err=as_json) != name:
+    status = send(GetStatus())
+    if not yes and status["peer"] and text.may_take_over(status):
+        for line in text.take_over_plan(status):
+            echo(f"- {line}", err=wants_json())
+        name = status["peer"]["name"]
+        if click.prompt("Type the other gateway's name to take over anyway", err=wants_json()) != name:
             raise RequestRefused(f"That is not {name}: nothing was done.")
-    answer = call("take_over", by=by)
-    if as_json:
-        return print_json(answer)
-    echo("This gateway is taking over the virtual IPs. See `flask cluster status`.")
-    return None
+    return Output(send(TakeOver(by=by)), "This gateway is taking over the virtual IPs. See `flask cluster status`.")
 
 
 @command(Section.OPERATE, order=30)
 @click.argument("switch", type=click.Choice(["on", "off"]))
 @click.option(
     "--duration-s",
-    type=Time("s", int_range(MAINTENANCE_TIME)),
-    default=MAINTENANCE_TIME.schema["default"],
+    type=Time("s", int_range(SetMaintenance, "duration_s")),
+    default=SetMaintenance.duration_s,
     show_default=True,
-    help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema),
+    help="From {minimum} to {maximum} s.".format_map(arguments_of(SetMaintenance)["duration_s"].schema),
 )
-@_force
-def maintenance(switch: str, duration_s: int, force: bool, as_json: bool) -> None:
+@_force_option
+def maintenance(switch: str, duration_s: int, force: bool) -> Output:
     """Switch maintenance on or off.
 
     A gateway in maintenance does not take over. If it is active, it fails over first.
     """
-    if switch == "on":
-        answer = call("maintenance", on=True, duration_s=duration_s, **forced(force))
+    if switch == "off":
+        request = SetMaintenance(on=False)
+    elif force:
+        request = SetMaintenance(on=True, duration_s=duration_s, force=True)
     else:
-        answer = call("maintenance", on=False)
-    if as_json:
-        return print_json(answer)
-    echo(f"Maintenance is on for {words.duration(answer['left_s'])}." if answer["on"] else "Maintenance is off.")
+        request = SetMaintenance(on=True, duration_s=duration_s)
+    reply = send(request)
+    if not reply["on"]:
+        return Output(reply, "Maintenance is off.")
+    return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
 
 
 @command(Section.STATE, order=80)
-def promise(as_json: bool) -> None:
+def promise() -> Output:
     """Show the longest outage for each fault."""
-    held = call("settings")
-    site = text_promise.site_of(call("status"), held["settings"] if held["formed"] else None)
-    if as_json:
-        return print_json(text_promise.as_dict(site, held["formed"]))
+    current = send(GetSettings())
+    formed = current["formed"]
+    site = guarantees.site_of(send(GetStatus()), current["settings"] if formed else None)
+    return Output(guarantees.as_dict(site, formed), lambda _reply: _print_guarantees(site, formed))
+
+
+def _print_guarantees(site: guarantees.Site, formed: bool) -> None:
     timing = site.timing
-    if not held["formed"]:
+    if not formed:
         echo("This gateway is not in a cluster. With the default settings:")
     echo(f"Guarantees with heartbeats every {timing.interval_s * 1000:.0f} ms and a lease of {timing.lease_s:.0f} s:")
-    for entry in text_promise.promises(site):
-        sign = "!" if entry.endless else " "
-        echo(f"{sign} {entry.title}")
-        echo(f"    longest outage: {entry.none}; longest split-brain: {entry.two}")
-        echo(f"    {entry.why}")
-    for text in (*text_promise.limits(site), *text_promise.conditions(site)):
-        echo(f"- {text}")
-    return None
+    for guarantee in guarantees.promises(site):
+        echo(f"{'!' if guarantee.endless else ' '} {guarantee.title}")
+        echo(f"    longest outage: {guarantee.none}; longest split-brain: {guarantee.two}")
+        echo(f"    {guarantee.why}")
+    for line in (*guarantees.limits(site), *guarantees.conditions(site)):
+        echo(f"- {line}")

@@ -6,11 +6,10 @@ import sys
 from enum import IntEnum
 from typing import NoReturn
 
-import click
-
 from .. import alarms
-from ..text import status as words
-from ..values import Json
+from ..core.cli.base import echo
+from ..core.health.status import Status
+from ..text import status as status_text
 
 
 class Level(IntEnum):
@@ -22,27 +21,27 @@ class Level(IntEnum):
     UNKNOWN = 3
 
 
-def judge(status: Json) -> tuple[Level, str]:
+def evaluate(status: Status) -> tuple[Level, str]:
     """Return the level of a status, and its text."""
     readiness = status["readiness"]
     causes = alarms.root_causes(status["alarms"])
     problems = [alarm["text"] for alarm in causes]
     if not readiness["ready"]:
-        problems.insert(0, " ".join(["A failover would not work now.", *words.obstacles(status)]))
+        problems.insert(0, " ".join(["A failover would not work now.", *status_text.obstacles(status)]))
     if not problems:
-        return Level.OK, f"{words.headline(status)}. A failover would work now."
-    # Maintenance is wanted, and missing evidence is no observed fault.
+        return Level.OK, f"{status_text.headline(status)}. A failover would work now."
+    # Neither maintenance nor a missing proof is critical.
     has_failed = any(proof["state"] == "failed" for proof in readiness.get("proofs", ()))
     critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)
     return Level.CRITICAL if critical else Level.WARNING, " ".join(problems)
 
 
-def _in_maintenance(status: Json) -> bool:
-    return status["node"]["maintenance_left_s"] is not None or bool((status["peer"] or {}).get("maintenance"))
+def _in_maintenance(status: Status) -> bool:
+    return status["node"]["maintenance_left_s"] is not None or bool(status["peer"] and status["peer"]["maintenance"])
 
 
 def report(level: Level, text: str) -> NoReturn:
     """Print the line and exit."""
     line = " ".join(text.replace("|", "/").split())  # Nagios reads performance data after a bar
-    click.echo(words.visible(f"CLUSTER {level.name} - {line}"))
+    echo(f"CLUSTER {level.name} - {line}")
     sys.exit(int(level))

@@ -7,15 +7,16 @@ from collections.abc import Iterator
 import click
 
 from .. import alarms
-from ..arbiter import text as arbiter_words
+from ..arbiter import text as arbiter_text
 from ..core.cli.table import Row, print_line, print_table
-from ..files import text as files_words
-from ..notify import text as notify_words
-from ..replication import text as data_words
-from ..services import text as services_words
-from ..text import status as words
-from ..text.status import Kind
-from ..values import Json
+from ..core.health.status import AlarmStatus, PathStatus, Status
+from ..core.health.text import Kind, describe_path_state, describe_role
+from ..core.i18n.formats import format_milliseconds
+from ..files import text as files_text
+from ..notify import text as notify_text
+from ..replication import text as data_text
+from ..services import text as services_text
+from ..text import status as status_text
 from .next_step import next_step
 
 _ROLES: dict[str, Kind] = {"active": "ok", "passive": "ok", "unknown": "bad"}
@@ -23,9 +24,9 @@ _READINGS: dict[str, Kind] = {"held": "ok", "answered": "ok", "blind": "plain"}
 _PATHS: dict[str, Kind] = {"up": "ok", "down": "bad"}
 
 
-def print_status(status: Json) -> None:
-    """Print an answer to the verb ``status``."""
-    print_line(f"{words.headline(status)}.", bold=True)
+def print_status(status: Status) -> None:
+    """Print the status."""
+    print_line(f"{status_text.headline(status)}.", bold=True)
     _print_alarms(status["alarms"])
     click.echo()
     if status["cluster"] is not None:
@@ -35,18 +36,18 @@ def print_status(status: Json) -> None:
     _print_advice(status)
 
 
-def _print_advice(status: Json) -> None:
-    notices = [words.notice(status), notify_words.notice(status)]
+def _print_advice(status: Status) -> None:
+    notices = [status_text.notice(status), notify_text.notice(status)]
     step = next_step(status)
     if any(notices) or step != "failover":
         click.echo()
     for notice in filter(None, notices):
         print_line(notice)
     if step != "failover":
-        print_line(f"Next step: {words.step(step, status).removesuffix(' …')}", bold=True)
+        print_line(f"Next step: {status_text.step(step, status).removesuffix(' …')}", bold=True)
 
 
-def _print_alarms(raised: list[Json]) -> None:
+def _print_alarms(raised: list[AlarmStatus]) -> None:
     """Print each root cause with its remedy, and below it the alarms that follow from it."""
     raised = alarms.by_severity(raised)
     roots = {alarm["key"] for alarm in raised if not alarm.get("cause")}
@@ -61,54 +62,59 @@ def _print_alarms(raised: list[Json]) -> None:
                 print_line(consequence["text"], prefix="  - ")
 
 
-def _print_summary(status: Json) -> None:
-    for line in filter(None, (words.since(status), " ".join(words.details(status)), words.preference_status(status))):
+def _print_summary(status: Status) -> None:
+    for line in filter(
+        None, (status_text.since(status), " ".join(status_text.details(status)), status_text.preference_status(status))
+    ):
         print_line(line)
-    print_line(" ".join(["Would a failover work now?", words.readiness(status)[1], *words.obstacles(status)]))
-    for fault in words.faults(status):
+    print_line(
+        " ".join(["Would a failover work now?", status_text.readiness(status)[1], *status_text.obstacles(status)])
+    )
+    for fault in status_text.faults(status):
         print_line(fault, "bad")
 
 
-def _gateway_rows(status: Json) -> Iterator[Row]:
+def _gateway_rows(status: Status) -> Iterator[Row]:
     gateways = list(filter(None, (status["node"], status["peer"])))
     split_brain = [gateway["role"] for gateway in gateways] == ["active", "active"]
     for label, gateway in zip(("This gateway", "Other gateway"), gateways, strict=False):
         kind = "bad" if split_brain else _ROLES.get(gateway["role"], "plain")
-        yield Row(label, kind, f"{gateway['name']} ({words.role(gateway['role']).lower()})")
+        yield Row(label, kind, f"{gateway['name']} ({describe_role(gateway['role']).lower()})")
 
 
-def _network_rows(status: Json) -> Iterator[Row]:
+def _network_rows(status: Status) -> Iterator[Row]:
     if status["cluster"] is None:
         return
     for vip in status["virtual_ips"]:
-        text = f"{vip['address']} on {vip['port']}: {vip['text'] or words.reading(vip['reading'])}"
+        text = f"{vip['address']} on {vip['port']}: {vip['text'] or status_text.reading(vip['reading'])}"
         yield Row("Virtual IP", _READINGS.get(vip["reading"], "bad"), text)
     for path in status["paths"]:
         yield Row("Heartbeats", _PATHS.get(path["state"], "plain"), _describe_path(path))
-    if (arbiter := arbiter_words.describe(status)) is not None:
+    if (arbiter := arbiter_text.describe(status)) is not None:
         yield Row(arbiter.name, arbiter.kind, arbiter.text)
 
 
-def _describe_path(path: Json) -> str:
+def _describe_path(path: PathStatus) -> str:
     details = []
     if path["heard_ms"] is not None:
-        details.append(f"last {words.milliseconds(path['heard_ms'])} ago")
+        details.append(f"last {format_milliseconds(path['heard_ms'])} ago")
     if path["state"] == "up":
-        details += [f"round trip {words.milliseconds(path['rtt_ms'])}", f"loss {path['loss_percent']:.0f} %"]
+        details += [f"round trip {format_milliseconds(path['rtt_ms'])}", f"loss {path['loss_percent']:.0f} %"]
     if path["why"]:
         details.append(path["why"])
-    state = f"{path['name']}: {words.path_state(path['state'])}"
-    return f"{state} ({', '.join(details)})" if details else state
+
+    summary = f"{path['name']}: {describe_path_state(path['state'])}"
+    return f"{summary} ({', '.join(details)})" if details else summary
 
 
-def _feature_rows(status: Json) -> Iterator[Row]:
-    if (data := data_words.describe(status)) is not None:
+def _feature_rows(status: Status) -> Iterator[Row]:
+    if (data := data_text.describe(status)) is not None:
         yield Row("Data", data.kind, f"{data.text} {data.remedy}".rstrip())
         details = (data.progress, *(f"{label}: {value}" for label, value in data.facts))
         yield from (Row("", None, line) for line in details if line)
-    if (files := files_words.describe(status)) is not None:
+    if (files := files_text.describe(status)) is not None:
         yield Row("Files", files.kind, f"{files.text} {files.remedy}".rstrip())
         if files.progress:
             yield Row("", None, files.progress)
-    if (services := services_words.describe(status)) is not None:
+    if (services := services_text.describe(status)) is not None:
         yield Row("Services", services.kind, f"{services.text} {services.remedy}".rstrip())

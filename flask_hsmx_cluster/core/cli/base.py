@@ -24,10 +24,10 @@ import click
 from flask.cli import AppGroup, with_appcontext
 
 from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
-from ...extension import state
 from ...logs import to_journal
-from ...text.status import visible
-from ..rpc.request import ControlRequest, Reply, unchecked_reply
+from ..i18n.formats import escape_controls
+from ..rpc.request import ControlRequest, Reply
+from ..web.state import state
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
@@ -155,7 +155,7 @@ def may_prompt() -> bool:
 
 def send(request: ControlRequest[Reply]) -> Reply:
     """Send a request to this gateway's agent, and return its reply."""
-    return unchecked_reply(request, state().call(request.wire_name, **request.to_json()))
+    return state().send(request)
 
 
 def get_login_name() -> str:
@@ -168,7 +168,7 @@ def get_login_name() -> str:
 
 def echo(text: str, *, err: bool = False) -> None:
     """Print a line of untrusted text."""
-    click.echo(visible(text), err=err)
+    click.echo(escape_controls(text), err=err)
 
 
 def print_json(data: object) -> None:

@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 import click
 
-from ...text.status import SIGNS, Kind, visible
+from ..health.text import SIGNS, Kind
+from ..i18n.formats import escape_controls
 
 #: A text is never wrapped narrower than this, characters.
 MIN_WIDTH = 30
@@ -28,16 +29,16 @@ class Row(NamedTuple):
 
 def print_table(rows: Sequence[Row]) -> None:
     """Print labels, signs and texts, each in a column."""
-    width = max((len(visible(row.label)) for row in rows), default=0)
+    width = max((len(escape_controls(row.label)) for row in rows), default=0)
     for row in rows:
-        print_line(row.text, row.kind, f"{visible(row.label):{width}}  {'' if row.kind else '  '}")
+        print_line(row.text, row.kind, f"{escape_controls(row.label):{width}}  {'' if row.kind else '  '}")
 
 
 def print_line(text: str, kind: Kind | None = None, prefix: str = "", bold: bool = False) -> None:
     """Print untrusted text after a prefix and the sign of its kind."""
     sign = f"{SIGNS[kind]} " if kind else ""
     indent = " " * len(prefix + sign)
-    first, *rest = _wrap(visible(text), len(indent))
+    first, *rest = _wrap(escape_controls(text), len(indent))
     colour = _COLOURS.get(kind or "")
     text_colour = None if kind == "ok" else colour  # only trouble stands out
     click.echo(prefix + _style(sign, colour, bold) + _style(first, text_colour, bold))
