@@ -40,7 +40,7 @@ from ..installation import host_app
 from ..linux import file_io
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import Time
-from ..startup.config import LAST_GOOD, AppConfig, find_state_dir, read_saved, take_next
+from ..startup.config import LAST_GOOD, AppConfig, read_saved, take_next
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
 from ..translate import gettext as _
 from .group import cluster
@@ -141,7 +141,7 @@ def make_state_dir(state_dir: Path) -> None:
 def prepare_start(info: ScriptInfo) -> bool:
     """Note the environment before the app changes it. Return whether the app may be left to :func:`run_agent`."""
     info.data[_ENVIRONMENT] = dict(os.environ)
-    return REPORT_FD in os.environ or os.path.exists(find_state_dir() / LAST_GOOD)
+    return REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)
 
 
 def run_agent(info: ScriptInfo) -> NoReturn:
@@ -152,7 +152,7 @@ def run_agent(info: ScriptInfo) -> NoReturn:
     environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
     if descriptor := os.environ.pop(REPORT_FD, ""):
         _make_report(info, environment).send(int(descriptor))
-    state_dir = find_state_dir()
+    state_dir = host_app.find_state_dir()
     config = take_next(state_dir)
     failure = loader = None
     if config is None and (config := read_saved(state_dir)):
@@ -177,7 +177,7 @@ def _make_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
     try:
         return Report(_load_config(info, environment))
     except Exception as error:
-        return Report(failure=host_app.describe(error))
+        return Report(failure=host_app.describe_failure(error))
 
 
 def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:

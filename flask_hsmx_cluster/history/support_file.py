@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 
 from flask import current_app
 
+from .. import values
+from ..core.health.status import PeerStatus
+from ..core.node.api import GetStatus
+from ..core.rpc.request import ControlRequest, Reply
+from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError
-from ..extension import state
 from ..linux.clock import wall_time
+from ..replication.host_app import host_database
 from ..settings.redaction import redacted, secrets_in
-from ..values import Json
 from . import machine
+from .api import GetGraphs, GetSupportPart, Graphs, MissingPart, SupportFile, SupportGateway
 from .config import SUPPORT_PARTS
 
 #: The other gateway is not asked for further parts after this time, s. A web worker must not be held for long.
@@ -39,129 +43,131 @@ def file_name() -> str:
     return f"cluster-support-{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
 
 
-class _Agent:
-    """Asks the agent until it fails. An agent that hangs would make each further part wait for its timeout."""
+class _Collector:
+    """Asks the agent for parts until it fails: an agent that hangs would make each part wait for its timeout."""
 
-    def __init__(self, call: Callable[..., Json]) -> None:
-        self._call = call
+    def __init__(self) -> None:
         self.failure: ClusterError | None = None
+        self.missing: list[MissingPart] = []
 
-    def __call__(self, verb: str, **arguments: object) -> Json:
+    def send(self, request: ControlRequest[Reply]) -> Reply:
         if self.failure:
             raise self.failure
         try:
-            return self._call(verb, **arguments)
+            return state().send(request)
         except ClusterError as error:
-            # An agent that cannot read its node store refuses every verb.
-            self.failure = error if verb == "status" or isinstance(error, AgentUnavailable) else None
+            # An agent that cannot read its node store refuses every request.
+            self.failure = error if isinstance(request, GetStatus) or isinstance(error, AgentUnavailable) else None
             raise
 
+    def note_missing(self, gateway: str, part: str, why: str) -> None:
+        self.missing.append(MissingPart(gateway=gateway, part=part, why=why))
 
-def collect(call: Callable[..., Json]) -> Json:
+    def collect_gateway(self, name: str, node_id: str, peer: bool) -> SupportGateway:
+        parts: dict[str, object] = dict.fromkeys(SUPPORT_PARTS)
+        deadline = time.monotonic() + PEER_TIMEOUT_S
+        why = "The gateway answered too slowly."
+        for part in SUPPORT_PARTS:
+            try:
+                if part == "events":
+                    parts[part] = self._collect_events(peer)
+                elif not peer or time.monotonic() <= deadline:
+                    parts[part] = self.send(GetSupportPart(part=part, peer=peer))["content"]
+            except ClusterError as error:
+                why = f"{error.message} {error.remedy}".strip()
+            if parts[part] is None:
+                self.note_missing(name, part, why)
+        if peer and parts["status"] is None and parts["events"] is not None:
+            why = "Only the events that were copied from this gateway earlier are included."
+            self.note_missing(name, "latest events", why)
+        if isinstance(parts["journal"], dict) and not parts["journal"].get("systemd"):
+            self.note_missing(name, "systemd journal", NO_JOURNAL)
+        return values.read(SupportGateway, {"name": name, "node_id": node_id, **parts})
+
+    def collect_peer(self, peer: PeerStatus) -> SupportGateway:
+        gateway = self.collect_gateway(peer["name"], peer["id"], peer=True)
+        if gateway["status"] is None and not gateway["versions"]:
+            gateway["versions"] = {"extension": peer.get("version"), "firmware": peer.get("firmware")}
+        return gateway
+
+    def _collect_events(self, peer: bool) -> object:
+        events = []
+        after = 0
+        for _ in range(MAX_PAGES):
+            page = self.send(GetSupportPart(part="events", peer=peer, after=after))["content"]
+            if not page or not isinstance(page, list):
+                break
+            events += page
+            after = page[-1]["id"]
+        return events
+
+    def collect_graphs(self, name: str) -> dict[str, Graphs] | None:
+        try:
+            return {span: self.send(GetGraphs(span=span)) for span in ("day", "month")}
+        except ClusterError as error:
+            self.note_missing(name, "graphs", f"{error.message} {error.remedy}".strip())
+            return None
+
+
+def collect() -> SupportFile:
     """Return the content of the support file. ``missing`` names each part that it lacks, and why."""
-    agent = _Agent(call)
-    missing = list[Json]()
+    collector = _Collector()
+    created_at = wall_time("seconds")
     try:
-        status = agent("status")
+        status = collector.send(GetStatus())
     except ClusterError:
-        status = {"node": {"name": state().config.node_name, "id": ""}, "peer": None}
-        missing.append({"gateway": "the other gateway", "part": "everything", "why": NO_PEER})
-    name = status["node"]["name"]
-    nodes = [(status["node"], False), *([(status["peer"], True)] if status["peer"] else [])]
-    found = {
-        "format": 1,
-        "created_at": wall_time("seconds"),
-        "created_on": name,
-        "note": NOTE,
-        "agent_error": None,
-        "missing": missing,
-        "gateways": [_gateway(agent, node, peer, missing) for node, peer in nodes],
-        "graphs": _graphs(agent, name, missing),
-    }
-    if agent.failure:
-        _add_without_agent(found, agent.failure)
-    return found
+        collector.note_missing("the other gateway", "everything", NO_PEER)
+        gateways = [collector.collect_gateway(state().config.node_name, "", peer=False)]
+    else:
+        gateways = [collector.collect_gateway(status["node"]["name"], status["node"]["id"], peer=False)]
+        if status["peer"]:
+            gateways.append(collector.collect_peer(status["peer"]))
+    content = SupportFile(
+        format=1,
+        created_at=created_at,
+        created_on=gateways[0]["name"],
+        note=NOTE,
+        agent_error=None,
+        missing=collector.missing,
+        gateways=gateways,
+        graphs=collector.collect_graphs(gateways[0]["name"]),
+    )
+    if collector.failure:
+        _add_without_agent(content, collector.failure)
+    return content
 
 
-def _add_without_agent(found: Json, failure: ClusterError) -> None:
+def _add_without_agent(content: SupportFile, failure: ClusterError) -> None:
     """Add the agent's error, and those missing parts of this gateway that this process can read itself."""
-    own = found["gateways"][0]
-    secrets = _secrets()
-    added = {}
+    own = content["gateways"][0]
+    secrets = _find_secrets()
+    added = set()
     if own["versions"] is None:
-        added["versions"] = redacted(machine.versions(_firmware()), secrets)
+        own["versions"] = redacted(machine.versions(_read_firmware_version()), secrets)
+        added.add("versions")
     if own["journal"] is None and (lines := machine.journal()):
-        added["journal"] = {"systemd": redacted(lines, secrets), "agent": []}
-        found["note"] += f" {NOT_SEARCHED}"
-    own |= added
-    found["agent_error"] = redacted(failure.as_dict(), secrets)
-    missing = [gap for gap in found["missing"] if gap["gateway"] != own["name"] or gap["part"] not in added]
+        own["journal"] = {"systemd": redacted(lines, secrets), "agent": []}
+        added.add("journal")
+        content["note"] += f" {NOT_SEARCHED}"
+    content["agent_error"] = redacted(failure.as_dict(), secrets)
+    missing = [gap for gap in content["missing"] if gap["gateway"] != own["name"] or gap["part"] not in added]
     for gap in missing:
         if (gap["gateway"], gap["part"]) == (own["name"], "journal"):
             gap["why"] = UNREAD_JOURNAL
-    found["missing"] = redacted(missing, secrets)
+    content["missing"] = redacted(missing, secrets)
 
 
-def _firmware() -> str:
+def _read_firmware_version() -> str:
     try:
         return state().config.firmware()
     except ClusterError as error:  # this may be why the agent does not start
         return error.message
 
 
-def _secrets() -> set[str]:
+def _find_secrets() -> set[str]:
     """Return the secrets of the app's configuration. The journal may quote them, if the app failed to load."""
     config = {key: value for key, value in current_app.config.items() if isinstance(value, str)}
-    found = secrets_in([config, {"secret": current_app.secret_key}])
+    secrets = secrets_in([config, {"secret": current_app.secret_key}])
     with suppress(ClusterError):
-        found |= secrets_in(state().database_url())
-    return found
-
-
-def _gateway(call: Callable[..., Json], node: Json, peer: bool, missing: list[Json]) -> Json:
-    found: Json = {"name": node["name"], "node_id": node["id"], **dict.fromkeys(SUPPORT_PARTS)}
-    deadline = time.monotonic() + PEER_TIMEOUT_S
-    why = ""
-    for part in SUPPORT_PARTS:
-        if part == "events" or not (peer and time.monotonic() > deadline):
-            try:
-                found[part] = _events(call, peer) if part == "events" else _part(call, part, peer)
-            except ClusterError as error:
-                why = f"{error.message} {error.remedy}".strip()
-        if found[part] is None:
-            missing.append({"gateway": node["name"], "part": part, "why": why or "The gateway answered too slowly."})
-    if peer and found["status"] is None:
-        found["versions"] = found["versions"] or {"extension": node.get("version"), "firmware": node.get("firmware")}
-    if peer and found["status"] is None and found["events"] is not None:
-        missing.append(
-            {
-                "gateway": node["name"],
-                "part": "latest events",
-                "why": "Only the events that were copied from this gateway earlier are included.",
-            }
-        )
-    if isinstance(found["journal"], dict) and not found["journal"].get("systemd"):
-        missing.append({"gateway": node["name"], "part": "systemd journal", "why": NO_JOURNAL})
-    return found
-
-
-def _part(call: Callable[..., Json], part: str, peer: bool) -> object:
-    return call("support_part", part=part, peer=peer)["content"]
-
-
-def _events(call: Callable[..., Json], peer: bool) -> list[Json]:
-    events: list[Json] = []
-    for _ in range(MAX_PAGES):
-        page = call("support_part", part="events", peer=peer, after=events[-1]["id"] if events else 0)["content"]
-        if not page:
-            break
-        events += page
-    return events
-
-
-def _graphs(call: Callable[..., Json], name: str, missing: list[Json]) -> Json | None:
-    try:
-        return {span: call("graphs", span=span) for span in ("day", "month")}
-    except ClusterError as error:
-        missing.append({"gateway": name, "part": "graphs", "why": f"{error.message} {error.remedy}".strip()})
-        return None
+        secrets |= secrets_in(host_database().url())
+    return secrets

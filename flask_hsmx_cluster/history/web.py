@@ -79,7 +79,7 @@ def incident(link: str) -> Answer:
 @needs("administer")
 def support() -> Response:
     """Return the support file as a download."""
-    response = Response(json.dumps(support_file.collect(call), indent=1), mimetype="application/json")
+    response = Response(json.dumps(support_file.collect(), indent=1), mimetype="application/json")
     response.headers.set("Content-Disposition", "attachment", filename=support_file.file_name())
     return response
 

@@ -15,18 +15,21 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from ..agent.config import AgentConfig
 from ..config import ConfigVars
-from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
-from ..extension import state
+from ..core.health.status import Status
+from ..core.node.api import GetStatus
+from ..core.web.state import state
+from ..errors import AgentUnavailable, ClusterError, Finding, FindingJson, cause_of
 from ..linux.nftables import run
 from ..pppoe import pppd
 from ..replication import commands as database
 from ..replication.manager import link_addresses
 from ..services.config import ServicesConfig
-from ..settings import model as settings
+from ..settings.api import GetSettings, RunPreflight
+from ..settings.model import Settings, from_dict
 from ..version import __version__
 from . import host_app, machine, unit
 
@@ -36,12 +39,12 @@ PROOFS_TIMEOUT_S = 30.0
 PROOFS_POLL_INTERVAL_S = 0.5
 _MAX_PROCESSES = 8192
 _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
-    ">=": lambda have, want: have >= want,
-    "<": lambda have, want: have < want,
-    "!=": lambda have, want: have != want,
-    "<=": lambda have, want: have <= want,
-    ">": lambda have, want: have > want,
-    "==": lambda have, want: have == want,
+    ">=": lambda installed, required: installed >= required,
+    "<": lambda installed, required: installed < required,
+    "!=": lambda installed, required: installed != required,
+    "<=": lambda installed, required: installed <= required,
+    ">": lambda installed, required: installed > required,
+    "==": lambda installed, required: installed == required,
 }
 
 
@@ -62,6 +65,18 @@ class CheckResult:
         return any(finding.blocking for finding in self.findings)
 
 
+class StepJson(TypedDict):
+    key: str
+    step: str
+    text: str
+    ok: bool
+
+
+class MachineReportJson(TypedDict):
+    findings: list[FindingJson]
+    checked: list[StepJson]
+
+
 @dataclass
 class MachineReport:
     """The results, in the order of the page."""
@@ -72,7 +87,7 @@ class MachineReport:
     def failed(self) -> bool:
         return any(step.failed for step in self.steps)
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> MachineReportJson:
         """Return the form of ``--json``: that of ``flask cluster preflight``."""
         return {
             "findings": [finding.as_dict() for step in self.steps for finding in step.findings],
@@ -87,21 +102,21 @@ class Machine:
     """The input of the checks.
 
     :param status: the agent's status; None if it does not answer.
-    :param held: the settings in force; None: this gateway is in no cluster.
+    :param settings: the settings in force; None: this gateway is in no cluster.
     :param preflight: the findings of the agent's preflight of these settings.
     :param checked: keys of the checks that it made.
     """
 
     config: AgentConfig
-    status: dict[str, Any] | None = None
-    held: settings.Settings | None = None
+    status: Status | None = None
+    settings: Settings | None = None
     preflight: tuple[Finding, ...] = ()
     checked: frozenset[str] = frozenset()
     agent_error: ClusterError | None = None
 
     def links(self) -> list[str]:
         """Return this gateway's own addresses on the links."""
-        return link_addresses(self.held, self.status["node"]["id"]) if self.held and self.status else []
+        return link_addresses(self.settings, self.status["node"]["id"]) if self.settings and self.status else []
 
 
 def check_machine() -> MachineReport:
@@ -109,11 +124,11 @@ def check_machine() -> MachineReport:
 
     :raises ConfigError: the app's configuration cannot work.
     """
-    here = _ask(host_app.agent_config())
+    host = _inspect_machine(state().agent_config())
     report = MachineReport()
     for key, (title, text, check) in STEPS.items():
         try:
-            findings = check(here)
+            findings = check(host)
         except ClusterError as error:
             findings = [Finding(f"{key}_unknown", error.message, error.remedy)]
         if findings is not None:
@@ -121,65 +136,78 @@ def check_machine() -> MachineReport:
     return report
 
 
-def _await_proofs() -> dict[str, Any]:
+def _await_proofs() -> Status:
     """Return the status once no proof is unknown. A new pair is still making its first observations."""
     deadline = time.monotonic() + PROOFS_TIMEOUT_S
     while True:
-        status = state().call("status")
+        status = state().send(GetStatus())
         unknown = any(proof["state"] == "unknown" for proof in status["readiness"].get("proofs", ()))
         if not unknown or time.monotonic() > deadline:
             return status
         time.sleep(PROOFS_POLL_INTERVAL_S)
 
 
-def _ask(config: AgentConfig) -> Machine:
+def _inspect_machine(config: AgentConfig) -> Machine:
     try:
-        status = state().call("status")
-        held = state().call("settings")
-        if not held["formed"]:
+        status = state().send(GetStatus())
+        current = state().send(GetSettings())
+        if not current["formed"]:
             return Machine(config, status)
-        preflight = state().call("preflight", settings=None)
+        preflight = state().send(RunPreflight(settings=None))
         status = _await_proofs()
     except ClusterError as error:
         return Machine(config, agent_error=error)
     return Machine(
         config,
         status,
-        settings.from_dict(held["settings"]),
+        from_dict(current["settings"]),
         tuple(Finding(**finding) for finding in preflight["findings"]),
         frozenset(check["key"] for check in preflight["checked"]),
     )
 
 
-_NETWORK = ("address_listed", "address_missing", "link_needs_carrier", "no_carrier", "port_managed", "port_missing")
-_FIREWALL = ("firewall_anybody", "firewall_range", "port_closed", "ports_untried")
+_NETWORK_FINDINGS = (
+    "address_listed",
+    "address_missing",
+    "link_needs_carrier",
+    "no_carrier",
+    "port_managed",
+    "port_missing",
+)
+_FIREWALL_FINDINGS = ("firewall_anybody", "firewall_range", "port_closed", "ports_untried")
 
 
-def check_network(here: Machine) -> list[Finding] | None:
+def check_network(host: Machine) -> list[Finding] | None:
     """Check that the links have their addresses at boot, and that no other program manages the virtual IPs."""
-    return [finding for finding in here.preflight if finding.key in _NETWORK] if here.held else None
+    return [finding for finding in host.preflight if finding.key in _NETWORK_FINDINGS] if host.settings else None
 
 
-def check_firewall(here: Machine) -> list[Finding] | None:
+def check_firewall(host: Machine) -> list[Finding] | None:
     """Check that the firewall admits the peer and nobody else."""
-    return [finding for finding in here.preflight if finding.key in _FIREWALL] if "firewall" in here.checked else None
+    return (
+        [finding for finding in host.preflight if finding.key in _FIREWALL_FINDINGS]
+        if "firewall" in host.checked
+        else None
+    )
 
 
-def check_firmware(here: Machine) -> list[Finding]:
+def check_firmware(host: Machine) -> list[Finding]:
     """Check the packages, and that neither the agent nor this command has failed to load the app."""
-    return [*check_packages(here), *host_app.findings(here.status)]
+    return [*check_packages(host), *host_app.load_findings(host.status)]
 
 
-def check_packages(_here: Machine) -> list[Finding]:
+def check_packages(_host: Machine) -> list[Finding]:
     """Check that the required Python packages are installed in supported versions."""
     try:
         requirements = importlib.metadata.requires("flask-hsmx-cluster") or []
     except importlib.metadata.PackageNotFoundError:  # it is used from a checkout
         return []
-    return [finding for requirement in requirements if ";" not in requirement for finding in _package(requirement)]
+    return [
+        finding for requirement in requirements if ";" not in requirement for finding in _check_package(requirement)
+    ]
 
 
-def _package(requirement: str) -> Iterator[Finding]:
+def _check_package(requirement: str) -> Iterator[Finding]:
     name, bounds = re.fullmatch(r"([\w.-]+)(?:\[.*?\])?\s*\(?([^)]*)\)?", requirement).groups()  # type: ignore[union-attr]
     try:
         present = importlib.metadata.version(name)
@@ -187,7 +215,7 @@ def _package(requirement: str) -> Iterator[Finding]:
         yield Finding("package", f"The Python package {name} is missing.", f"pip install '{name}{bounds}'")
         return
     for operator, version in re.findall(r"([<>=!]=?)\s*([\d.]+)", bounds):
-        if operator in _OPERATORS and not _OPERATORS[operator](_numbers(present), _numbers(version)):
+        if operator in _OPERATORS and not _OPERATORS[operator](_parse_version(present), _parse_version(version)):
             yield Finding(
                 "package",
                 f"The Python package {name} has the unsupported version {present}.",
@@ -196,7 +224,7 @@ def _package(requirement: str) -> Iterator[Finding]:
             return
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     """Return a release as numbers, without the zeros at its end."""
     numbers = [int(part) for part in re.match(r"[\d.]*", version)[0].split(".") if part]  # type: ignore[index]
     while numbers and not numbers[-1]:
@@ -204,13 +232,13 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(numbers)
 
 
-def check_agent(here: Machine) -> list[Finding]:
+def check_agent(host: Machine) -> list[Finding]:
     """Check that the agent runs with the current unit and in the installed version."""
     with_systemd = Path("/run/systemd/system").is_dir()  # otherwise the host starts the agent
-    return [*(_unit(here) if with_systemd else ()), *_agent(here)]
+    return [*(_check_unit(host) if with_systemd else ()), *_check_running_agent(host)]
 
 
-def _unit(here: Machine) -> Iterator[Finding]:
+def _check_unit(host: Machine) -> Iterator[Finding]:
     if machine.NONLOCAL_BIND.read_text().strip() != "1":
         yield Finding(
             "nonlocal_bind",
@@ -231,7 +259,7 @@ def _unit(here: Machine) -> Iterator[Finding]:
             INSTALL,
             blocking=False,
         )
-    if here.held is not None and here.held.pppoe and unit.forbids_setuid(text):
+    if host.settings is not None and host.settings.pppoe and unit.forbids_setuid(text):
         yield Finding("unit_pppoe", "The agent's unit does not allow it to start pppd.", f"{INSTALL} --pppoe")
     try:
         run("systemctl", "--quiet", "is-enabled", unit.NAME)
@@ -239,25 +267,25 @@ def _unit(here: Machine) -> Iterator[Finding]:
         yield Finding("unit_disabled", "The agent is not started at boot.", f"systemctl enable {unit.NAME}")
 
 
-def _agent(here: Machine) -> Iterator[Finding]:
-    if here.agent_error is not None or here.status is None:
-        error = here.agent_error or AgentUnavailable("The agent does not answer.")
+def _check_running_agent(host: Machine) -> Iterator[Finding]:
+    if host.agent_error is not None or host.status is None:
+        error = host.agent_error or AgentUnavailable("The agent does not answer.")
         yield Finding("agent_silent", error.message, f"{error.remedy} Its log: journalctl -u hsmx-cluster-agent")
-    elif (runs := here.status["node"]["version"]) != __version__:
+    elif (running_version := host.status["node"]["version"]) != __version__:
         yield Finding(
             "agent_old",
-            f"The running agent is version {runs}, but version {__version__} is installed.",
+            f"The running agent is version {running_version}, but version {__version__} is installed.",
             "systemctl reload hsmx-cluster-agent",
             blocking=False,
         )
 
 
-def check_web(here: Machine) -> list[Finding]:
+def check_web(host: Machine) -> list[Finding]:
     """Check that the web app answers the peer and reaches the agent."""
-    return [*_web_users(here.config), *_web_answers(here)]
+    return [*_check_web_users(host.config), *_check_peer_endpoint(host)]
 
 
-def _web_users(config: AgentConfig) -> Iterator[Finding]:
+def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
     if 0 in config.allowed_uids:
         yield Finding(
             "web_root",
@@ -285,7 +313,7 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
                 f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
                 f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.",
             )
-        elif old := _without_group(uid, group.gr_gid):
+        elif old := _find_process_without_group(uid, group.gr_gid):
             yield Finding(
                 "web_group",
                 f"{old} was started before its user was added to the group {group.gr_name}.",
@@ -294,31 +322,31 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
             )
 
 
-def _without_group(uid: int, gid: int) -> str:
+def _find_process_without_group(uid: int, gid: int) -> str:
     """Return name and number of a process of a user that lacks a group; empty if there is none."""
     for path in islice(Path("/proc").glob("[0-9]*/status"), _MAX_PROCESSES):
         try:
-            words = dict(line.split(":", 1) for line in path.read_text(errors="replace").splitlines() if ":" in line)
-            if int(words["Uid"].split()[1]) != uid:
+            fields = dict(line.split(":", 1) for line in path.read_text(errors="replace").splitlines() if ":" in line)
+            if int(fields["Uid"].split()[1]) != uid:
                 continue
-            groups = {*map(int, words["Groups"].split()), int(words["Gid"].split()[1])}
+            groups = {*map(int, fields["Groups"].split()), int(fields["Gid"].split()[1])}
         except (OSError, KeyError, ValueError, IndexError):
             continue  # it has ended
         if gid not in groups:
-            return f"{words['Name'].strip()} (process {path.parent.name})"
+            return f"{fields['Name'].strip()} (process {path.parent.name})"
     return ""
 
 
-def _web_answers(here: Machine) -> Iterator[Finding]:
+def _check_peer_endpoint(host: Machine) -> Iterator[Finding]:
     """Send an invalid message to this gateway's endpoint for the peer."""
-    address = next(iter(here.links()), "127.0.0.1")
-    port = here.config.http_port
+    address = next(iter(host.links()), "127.0.0.1")
+    port = host.config.http_port
     where = f"{address}, TCP port {port}"
     connection = http.client.HTTPConnection(address, port, timeout=_WEB_TIMEOUT_S)
     try:
-        connection.request("POST", here.config.peer_path, b"?", {"Content-Type": "application/octet-stream"})
-        answer = connection.getresponse()
-        kind = answer.getheader("Content-Type", "")
+        connection.request("POST", host.config.peer_path, b"?", {"Content-Type": "application/octet-stream"})
+        response = connection.getresponse()
+        content_type = response.getheader("Content-Type", "")
     except (OSError, http.client.HTTPException) as error:
         why = cause_of(error)
         yield Finding(
@@ -329,16 +357,16 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
         return
     finally:
         connection.close()
-    if not kind.startswith("application/octet-stream"):
+    if not content_type.startswith("application/octet-stream"):
         yield Finding(
             "web_other",
-            f"Another application answers at {where}, or {here.config.peer_path} requires a login, HTTPS or a host "
-            f"name (status {answer.status}).",
+            f"Another application answers at {where}, or {host.config.peer_path} requires a login, HTTPS or a host "
+            f"name (status {response.status}).",
             "Let the web server and the app's middleware pass this path on, with an IP address as the host name.",
         )
-    elif answer.status in (403, 503) and here.agent_error is None:
+    elif response.status in (403, 503) and host.agent_error is None:
         remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
-        if not here.config.allowed_uids:
+        if not host.config.allowed_uids:
             remedy = (
                 f"Set {ConfigVars.ALLOWED_UIDS} to the user id of the web app's workers (`id -u USER`). "
                 f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent, and restart the web app."
@@ -346,47 +374,47 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
         yield Finding("web_agent", "The web app answers, but is not allowed to use the agent's socket.", remedy)
 
 
-def check_database(here: Machine) -> list[Finding] | None:
+def check_database(host: Machine) -> list[Finding] | None:
     """Check that PostgreSQL is prepared, has the shared tables, and will listen on the links after a boot."""
-    if not here.config.scope:
+    if not host.config.scope:
         return None  # nothing is replicated
     if os.geteuid() != 0:
         return [Finding("root", "Only root can check PostgreSQL.", "Run this as root.", blocking=False)]
-    return database.check(None, here.config.database_url, here.links(), here.config.scope)
+    return database.check(None, host.config.database_url, host.links(), host.config.scope)
 
 
-def check_features(here: Machine) -> list[Finding] | None:
+def check_features(host: Machine) -> list[Finding] | None:
     """Check that the programs of the configured features are installed."""
     features: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
-        (here.config.files, _files),
-        (here.config.services, _services),
-        (here.held and here.held.pppoe, _pppoe),
-        (here.config.firewall == "table", _table),
+        (host.config.files, _check_file_programs),
+        (host.config.services, _check_service_rights),
+        (host.settings and host.settings.pppoe, _check_pppd),
+        (host.config.firewall == "table", _check_nft),
     )
     wanted = [check for configured, check in features if configured]
-    return [finding for check in wanted for finding in check(here)] if wanted else None
+    return [finding for check in wanted for finding in check(host)] if wanted else None
 
 
-def _program(name: str, package: str, what: str) -> Iterator[Finding]:
+def _check_program(name: str, package: str, what: str) -> Iterator[Finding]:
     if shutil.which(name, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") is None:
         yield Finding("program", f"{name} is not installed: {what}.", f"apt-get install {package}")
 
 
-def _files(_here: Machine) -> Iterator[Finding]:
+def _check_file_programs(_host: Machine) -> Iterator[Finding]:
     what = "files are not copied"
-    yield from _program("sshd", "openssh-server", what)
-    yield from _program("ssh", "openssh-client", what)
-    if missing := list(_program("rsync", "rsync", what)):
+    yield from _check_program("sshd", "openssh-server", what)
+    yield from _check_program("ssh", "openssh-client", what)
+    if missing := list(_check_program("rsync", "rsync", what)):
         yield from missing
     elif "--fsync" not in run("rsync", "--help"):
         yield Finding("program", f"rsync is older than 3.2.4: {what}.", "Upgrade it.")
 
 
-def _services(here: Machine) -> Iterator[Finding]:
-    units = [service.unit for service in ServicesConfig.from_json(here.config.services).services if service.unit]
+def _check_service_rights(host: Machine) -> Iterator[Finding]:
+    units = [service.unit for service in ServicesConfig.from_json(host.config.services).services if service.unit]
     if not units or _agent_is_root():
         return
-    yield from _program("pkaction", "polkitd", "without polkitd, the agent is not allowed to start units")
+    yield from _check_program("pkaction", "polkitd", "without polkitd, the agent is not allowed to start units")
     try:
         rule = machine.POLKIT.read_text(errors="replace")
     except FileNotFoundError:
@@ -408,30 +436,30 @@ def _agent_is_root() -> bool:
     return unit.read(unit.INSTALLED.read_text(errors="replace")).get("User", [])[-1:] in ([], ["root"], ["0"])
 
 
-def _pppoe(here: Machine) -> Iterator[Finding]:
-    if not Path(here.config.pppd).exists():
+def _check_pppd(host: Machine) -> Iterator[Finding]:
+    if not Path(host.config.pppd).exists():
         yield Finding(
             "program",
-            f"{here.config.pppd} is not installed: no PPPoE connection is dialled.",
+            f"{host.config.pppd} is not installed: no PPPoE connection is dialled.",
             "apt-get install ppp. Then, as root: flask cluster agent install --pppoe",
         )
         return
-    needs_route = here.held and any(connection.default_route for connection in here.held.pppoe)
-    if needs_route and not _agent_is_root() and pppd.refuses_default_route(here.config.pppd):
+    needs_route = host.settings and any(connection.default_route for connection in host.settings.pppoe)
+    if needs_route and not _agent_is_root() and pppd.refuses_default_route(host.config.pppd):
         yield Finding(
             "unit_pppoe", f"{machine.PPP_PEER} lacks defaultroute, which this pppd needs.", f"{INSTALL} --pppoe"
         )
 
 
-def _table(_here: Machine) -> Iterator[Finding]:
-    yield from _program("nft", "nftables", "the agent cannot maintain its firewall rules")
+def _check_nft(_host: Machine) -> Iterator[Finding]:
+    yield from _check_program("nft", "nftables", "the agent cannot maintain its firewall rules")
 
 
-def check_pair(here: Machine) -> list[Finding] | None:
+def check_pair(host: Machine) -> list[Finding] | None:
     """Report the remaining preflight findings, and whether a failover would work."""
-    if here.status is None:
+    if host.status is None:
         return None
-    if here.held is None:
+    if host.settings is None:
         return [
             Finding(
                 "not_formed",
@@ -440,8 +468,8 @@ def check_pair(here: Machine) -> list[Finding] | None:
                 blocking=False,
             )
         ]
-    findings = [finding for finding in here.preflight if finding.key not in (*_NETWORK, *_FIREWALL)]
-    ready = here.status["readiness"]
+    findings = [finding for finding in host.preflight if finding.key not in (*_NETWORK_FINDINGS, *_FIREWALL_FINDINGS)]
+    ready = host.status["readiness"]
     if not ready["ready"]:
         findings.append(
             Finding(

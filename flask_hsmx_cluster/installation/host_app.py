@@ -7,7 +7,8 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from traceback import extract_tb
 from typing import NoReturn
@@ -18,14 +19,16 @@ from flask.cli import ScriptInfo
 
 from .. import extension, worker
 from ..agent.config import AgentConfig
-from ..config import ConfigVars
+from ..config import DEFAULT_STATE_DIR, ConfigVars
+from ..core.health.status import Status
+from ..core.web.state import EXTENSION_KEY
 from ..errors import ClusterError, ConfigError, Finding
 from ..sentence import printable_only
 from ..settings.redaction import redacted, secrets_in
-from ..startup.config import LAST_GOOD, find_state_dir, read_saved
+from ..startup.config import LAST_GOOD, AppConfig, read_saved
 from ..startup.loader import APP_TIMEOUT_S, Failure
-from ..values import Json
 from ..web.read_only import is_refusal
+from . import unit
 
 #: The commands that work without the app, each with its subcommands.
 WITHOUT_APP = (
@@ -38,7 +41,8 @@ WITHOUT_APP = (
 APP_HANGS = "HSMX_APP_HANGS"
 TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
 MAX_CAUSE_LENGTH = 300
-_SUBSTITUTE = "hsmx_cluster.substitute"
+#: Under this key of its ``extensions``, a substitute has the failure of the real app.
+_FAILURE_KEY = "hsmx_cluster.load_failure"
 _PACKAGE = Path(__file__).parents[1]
 _GUARD_REMEDY = (
     "The app writes shared data as it starts, and this gateway is not active. Put that write under "
@@ -64,16 +68,13 @@ class AppNotLoaded(ConfigError):
         self.failure = failure
 
 
-@dataclass(frozen=True)
-class _Substitute:
-    """What a substitute app stands for.
-
-    :param config: the last good one; None if this user cannot read any.
-    :param failure: of the real app; None if it was not tried.
-    """
-
-    config: AgentConfig | None
-    failure: Failure | None
+def find_state_dir() -> Path:
+    """Return the state directory without asking the app: from the environment, from the unit, or the default."""
+    if configured := os.environ.get(ConfigVars.STATE_DIR):
+        return Path(configured)
+    with suppress(OSError):
+        return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
+    return Path(DEFAULT_STATE_DIR)
 
 
 def load(load_app: Callable[[], Flask]) -> Flask:
@@ -86,7 +87,7 @@ def load(load_app: Callable[[], Flask]) -> Flask:
     except (Exception, SystemExit) as error:
         if _is_explained(error):
             raise
-        raise AppNotLoaded(describe(error)) from error
+        raise AppNotLoaded(describe_failure(error)) from error
 
 
 def _is_explained(error: BaseException) -> bool:
@@ -95,15 +96,15 @@ def _is_explained(error: BaseException) -> bool:
     return isinstance(error, ClusterError)
 
 
-def describe(error: BaseException) -> Failure:
+def describe_failure(error: BaseException) -> Failure:
     """Return an error of loading as one line without secrets. Pages and e-mails show it."""
     if isinstance(error, AppNotLoaded):
         return error.failure
     if _is_explained(error):
-        return Failure(_one_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
+        return Failure(_redacted_first_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
     if isinstance(error, click.ClickException):
         error = error.__context__ or error
-    refusal = next(filter(is_refusal, _causes(error)), None)
+    refusal = next(filter(is_refusal, _walk_causes(error)), None)
     error = refusal or error
     frames = [
         frame
@@ -113,11 +114,11 @@ def describe(error: BaseException) -> Failure:
         and _PACKAGE not in path.parents
     ]
     place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
-    detail = _one_line(str(getattr(error, "orig", None) or error))  # SQLAlchemy's own text has the values
+    detail = _redacted_first_line(str(getattr(error, "orig", None) or error))  # SQLAlchemy's own text has the values
     return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
+def _walk_causes(error: BaseException | None) -> Iterator[BaseException]:
     for _depth in range(10):
         if error is None:
             return
@@ -125,7 +126,7 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__ or error.__context__
 
 
-def _one_line(text: str) -> str:
+def _redacted_first_line(text: str) -> str:
     line = redacted(text.strip().partition("\n")[0], secrets_in(dict(os.environ)))
     return printable_only(line)[:MAX_CAUSE_LENGTH].rstrip(".")
 
@@ -152,7 +153,7 @@ def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
         info.load_app = fail  # type: ignore[method-assign]
         if optional:
             with suppress(ConfigError):  # the app's own error says more
-                context.with_resource(substitute(describe(error)).app_context())
+                context.with_resource(make_substitute(describe_failure(error)).app_context())
         return None
 
 
@@ -168,7 +169,7 @@ def _time_limit(args: Sequence[str]) -> Iterator[None]:
         timer.cancel()
 
 
-def substitute(failure: Failure | None) -> Flask:
+def make_substitute(failure: Failure | None) -> Flask:
     """Return an app that has nothing but the extension, set up from the last good configuration."""
     state_dir = find_state_dir()
     saved = read_saved(state_dir, to_run=False)
@@ -184,39 +185,34 @@ def substitute(failure: Failure | None) -> Flask:
     extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
     if saved is not None:  # the support file looks there for secrets to remove
         app.config.update({f"ENVIRONMENT_{name}": value for name, value in saved.variables.items()})
-    app.extensions[_SUBSTITUTE] = _Substitute(saved.agent if saved else None, failure)
+    app.extensions[EXTENSION_KEY] = replace(app.extensions[EXTENSION_KEY], agent_config=partial(_require_saved, saved))
+    app.extensions[_FAILURE_KEY] = failure
     if failure is not None:
         click.echo(f"The app cannot be loaded: {failure.cause}. Going on with the agent in {state_dir}.", err=True)
     return app
 
 
-def agent_config() -> AgentConfig:
-    """Return the agent's configuration: the app's, or without the app the last good one.
-
-    :raises ConfigError: there is neither.
-    """
-    substituted: _Substitute | None = current_app.extensions.get(_SUBSTITUTE)
-    if substituted is None:
-        return extension.agent_config()
-    if substituted.config is None:
+def _require_saved(saved: AppConfig | None) -> AgentConfig:
+    """Return the agent's last good configuration, in the place of the app's."""
+    if saved is None:
         raise ConfigError(
             f"This command needs the app or {find_state_dir() / LAST_GOOD}, which is missing or cannot be read.",
             f"Run it as root. The agent writes the file when it starts. Set {ConfigVars.STATE_DIR} if it is elsewhere.",
         )
-    return substituted.config
+    return saved.agent
 
 
-def findings(status: Json | None) -> list[Finding]:
+def load_findings(status: Status | None) -> list[Finding]:
     """Return why the agent, or else this command, cannot load the app.
 
     :param status: the agent's; None if it does not answer.
     """
-    alarms = [alarm for alarm in (status or {}).get("alarms", ()) if alarm["key"].startswith("app_")]
+    alarms = [alarm for alarm in status["alarms"] if alarm["key"].startswith("app_")] if status else []
     if alarms:
         return [Finding(alarm["key"], alarm["text"], alarm["remedy"]) for alarm in alarms]
-    substituted: _Substitute | None = current_app.extensions.get(_SUBSTITUTE)
-    if substituted is None or substituted.failure is None:
+    failure: Failure | None = current_app.extensions.get(_FAILURE_KEY)
+    if failure is None:
         return []
-    error = AppNotLoaded(substituted.failure)
-    key = "app_writes_at_start" if substituted.failure.refused_write else "app_not_loaded"
-    return [Finding(key, error.message, error.remedy, blocking=substituted.failure != TOO_SLOW)]
+    error = AppNotLoaded(failure)
+    key = "app_writes_at_start" if failure.refused_write else "app_not_loaded"
+    return [Finding(key, error.message, error.remedy, blocking=failure != TOO_SLOW)]

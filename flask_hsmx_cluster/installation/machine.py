@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ..config import Config, ConfigVars
 from ..control import ControlClient
+from ..core.node.api import GetStatus
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..linux import file_io
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
@@ -32,7 +33,7 @@ PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, s.
-_START_S = 60.0
+_START_TIMEOUT_S = 60.0
 
 #: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
 PPPOE_TEXT = """\
@@ -84,8 +85,8 @@ def app_path(given: str | None) -> str:
         given = next((name for name in ("wsgi.py", "app.py") if Path(name).exists()), "")
     path, name = re.fullmatch(r"(.*?)((?::(?![\\/]).*)?)", given, re.DOTALL).groups()  # type: ignore[union-attr]
     first = path.partition(".")[0]
-    here = any(Path(candidate).exists() for candidate in (path, f"{path}.py", first, f"{first}.py"))
-    return (os.path.realpath(path) if path and here else path) + name
+    is_local = any(Path(candidate).exists() for candidate in (path, f"{path}.py", first, f"{first}.py"))
+    return (os.path.realpath(path) if path and is_local else path) + name
 
 
 def flask_command() -> tuple[str, ...]:
@@ -105,8 +106,10 @@ class Installer:
         self._config = config
         self._run = run
         self.changes: list[Change] = []
-        #: The web app must be restarted to have its new group; the agent runs with a unit that was replaced.
-        self.restart_web = self.renewed = False
+        #: The web app must be restarted to have its new group.
+        self.restart_web = False
+        #: The agent runs with a unit that was replaced.
+        self.renewed = False
 
     def install(self, site: unit.Site, pppoe: bool = False) -> None:
         """Make the user, give the web app's users its group, write the unit, and start the agent.
@@ -116,13 +119,13 @@ class Installer:
         :raises ClusterError: a program failed. Earlier changes stay, and another run continues.
         """
         _require_root()
-        web = [self._web_user(uid) for uid in self._config.allowed_uids if uid]
+        web = [self._find_web_user(uid) for uid in self._config.allowed_uids if uid]
         user = site.account("User")
         group = site.account("Group")
         if user == USER:  # else it is the site's own
             self._make_user()
         for name in web if group else ():
-            self.restart_web |= self._join(name, group)
+            self.restart_web |= self._add_to_group(name, group)
         if units := [service.unit for service in self._config.services if service.unit]:
             self._write(POLKIT, _POLKIT_TEXT % (", ".join(map(json.dumps, units)), user))
         if pppoe:
@@ -135,20 +138,20 @@ class Installer:
         if "StateDirectory" not in unit.read(text) and not Path(site.state_dir).is_dir():  # systemd does not make it
             owner = ["-o", user or "root", *(["-g", group] if group else [])]
             self._run("install", "-d", "-m", "750", *owner, site.state_dir)
-            self._note(site.state_dir, "made")
+            self._record_change(site.state_dir, "made")
         self._write(unit.INSTALLED, text)
         self._run("systemctl", "daemon-reload")
-        runs = self._active()
+        was_running = self._is_running()
         self._run("systemctl", "enable", unit.NAME)
         try:
-            self._run("systemctl", "start", unit.NAME, timeout_s=_START_S)
+            self._run("systemctl", "start", unit.NAME, timeout_s=_START_TIMEOUT_S)
         except ToolFailed as error:
             raise ToolFailed(
                 "The agent does not start.", "For details, run: journalctl -u hsmx-cluster-agent"
             ) from error
-        if not runs:
-            self._note(unit.NAME, "enabled and started")
-        self.renewed = runs and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
+        if not was_running:
+            self._record_change(unit.NAME, "enabled and started")
+        self.renewed = was_running and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
 
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
         """Stop the agent and remove the files that :meth:`install` wrote.
@@ -159,28 +162,30 @@ class Installer:
         """
         _require_root()
         if purge and not force:
-            self._demand_left()
+            self._require_standalone()
         if unit.INSTALLED.exists():
-            self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=_START_S)
-            self._note(unit.NAME, "stopped and disabled")
+            self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=_START_TIMEOUT_S)
+            self._record_change(unit.NAME, "stopped and disabled")
         written = (unit.INSTALLED, PPPOE, PPP_PEER, POLKIT, SYSCTL)
-        for path in (*written, *map(_former, written)):
+        for path in (*written, *map(_backup_path, written)):
             if path.exists():
                 path.unlink()
-                self._note(str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else ""))
+                self._record_change(
+                    str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else "")
+                )
         with contextlib.suppress(OSError):  # it is not there, or has settings of the site's own
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
         if purge:
             self._purge()
 
-    def _demand_left(self) -> None:
+    def _require_standalone(self) -> None:
         """Refuse to purge a cluster member: without its node store it could not write shared tables."""
         from ..agent.store.store import FILE_NAME, NodeStore  # it takes a while to load
 
         path = self._config.state_dir / FILE_NAME
         try:
-            member = ControlClient(self._config.control_socket).call("status")["cluster"] is not None
+            member = ControlClient(self._config.control_socket).send(GetStatus())["cluster"] is not None
         except AgentUnavailable:
             member = False
             if path.exists():
@@ -199,17 +204,17 @@ class Installer:
         for directory in (memory, state_dir):
             if directory.is_dir() and (directory is state_dir or directory.parent == SHARED_MEMORY):
                 shutil.rmtree(directory)
-                self._note(str(directory), "removed")
+                self._record_change(str(directory), "removed")
         # An empty group goes with its user.
-        for kind, there in (("user", _user), ("group", _group)):
-            if there(USER):
+        for kind, find in (("user", _find_user), ("group", _find_group)):
+            if find(USER):
                 self._run(f"{kind}del", USER)
-                self._note(f"{kind} {USER}", "removed")
+                self._record_change(f"{kind} {USER}", "removed")
 
-    def _note(self, what: str, now: str) -> None:
+    def _record_change(self, what: str, now: str) -> None:
         self.changes.append(Change(what, now))
 
-    def _web_user(self, uid: int) -> str:
+    def _find_web_user(self, uid: int) -> str:
         try:
             return pwd.getpwuid(uid).pw_name
         except KeyError:
@@ -222,40 +227,40 @@ class Installer:
         # sshd runs the command that serves files by this user's shell, and looks for its keys in its home.
         shell = "/bin/sh" if self._config.files.trees else "/usr/sbin/nologin"
         home = str(self._config.state_dir)
-        there = _user(USER)
-        if there is None:
-            group = ["--gid", USER] if _group(USER) else ["--user-group"]
+        account = _find_user(USER)
+        if account is None:
+            group = ["--gid", USER] if _find_group(USER) else ["--user-group"]
             self._run("useradd", "--system", *group, "--home-dir", home, "--no-create-home", "--shell", shell, USER)
-            self._note(f"user {USER}", f"home {home}, shell {shell}")
+            self._record_change(f"user {USER}", f"home {home}, shell {shell}")
             return
         if not self._config.files.trees:
             return
-        if there.pw_dir != home:
-            if self._active():  # usermod refuses it for a user that has processes
+        if account.pw_dir != home:
+            if self._is_running():  # usermod refuses it for a user that has processes
                 raise RequestRefused(
                     f"The home directory of the agent's user must change to {home}, which is "
                     "impossible while the agent is running.",
                     "On the passive gateway, run `systemctl stop hsmx-cluster-agent`. Then repeat this command.",
                 )
             self._run("usermod", "--home", home, USER)
-            self._note(f"user {USER}", f"home {home}")
-        if there.pw_shell != shell:
+            self._record_change(f"user {USER}", f"home {home}")
+        if account.pw_shell != shell:
             self._run("usermod", "--shell", shell, USER)
-            self._note(f"user {USER}", f"shell {shell}")
+            self._record_change(f"user {USER}", f"shell {shell}")
 
-    def _join(self, name: str, group: str) -> bool:
+    def _add_to_group(self, name: str, group: str) -> bool:
         """Put a user into a group, and return whether that was needed."""
-        found = _group(group)
-        if found is None or name in found.gr_mem or pwd.getpwnam(name).pw_gid == found.gr_gid:
+        entry = _find_group(group)
+        if entry is None or name in entry.gr_mem or pwd.getpwnam(name).pw_gid == entry.gr_gid:
             return False
         self._run("usermod", "--append", "--groups", group, name)
-        self._note(f"user {name}", f"in the group {group}")
+        self._record_change(f"user {name}", f"in the group {group}")
         return True
 
     def _allow_pppoe(self, user: str) -> None:
-        if _group("dip") is None or not PPP_PEER.parent.is_dir():
+        if _find_group("dip") is None or not PPP_PEER.parent.is_dir():
             raise RequestRefused("pppd is not installed.", "Install it: apt-get install ppp")
-        self._join(user, "dip")
+        self._add_to_group(user, "dip")
         self._write(PPP_PEER, PPP_PEER_TEXT)
         self._write(PPPOE, PPPOE_TEXT)
 
@@ -267,13 +272,15 @@ class Installer:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             if present is not None:
-                shutil.copy2(path, _former(path))
+                shutil.copy2(path, _backup_path(path))
             file_io.write(path, text, mode=0o644)
         except OSError as error:
             raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
-        self._note(str(path), "written" if present is None else f"updated; the old version is {_former(path).name}")
+        self._record_change(
+            str(path), "written" if present is None else f"updated; the old version is {_backup_path(path).name}"
+        )
 
-    def _active(self) -> bool:
+    def _is_running(self) -> bool:
         try:
             self._run("systemctl", "--quiet", "is-active", unit.NAME)
         except ToolFailed:
@@ -281,18 +288,18 @@ class Installer:
         return True
 
 
-def _former(path: Path) -> Path:
+def _backup_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.before")
 
 
-def _user(name: str) -> pwd.struct_passwd | None:
+def _find_user(name: str) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwnam(name)
     except KeyError:
         return None
 
 
-def _group(name: str) -> grp.struct_group | None:
+def _find_group(name: str) -> grp.struct_group | None:
     try:
         return grp.getgrnam(name)
     except KeyError:

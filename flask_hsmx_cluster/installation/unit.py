@@ -14,7 +14,7 @@ INSTALLED = Path("/etc/systemd/system") / NAME
 _HOMES = ("/home/", "/root/", "/run/user/")
 
 #: Settings that are not compared: the site's own choices, and restrictions that the agent works without.
-_OWN = re.compile(
+_NOT_COMPARED = re.compile(
     "User|Group|SupplementaryGroups|Environment.*|WorkingDirectory|ExecStart.*|StateDirectory.*|Nice|OOM.*|Limit.*|CPU.*|"
     "CapabilityBoundingSet|NoNewPrivileges|Protect.*|Private.*|Restrict.*|Lock.*|Sys.*"
 )
@@ -59,27 +59,29 @@ class Site:
 def render(site: Site, shipped: str | None = None) -> str:
     """Return the unit for a machine: the shipped one with this machine's paths, and with the site's own settings."""
     text = SHIPPED.read_text() if shipped is None else shipped
-    stated = read(text)
+    defaults = read(text)
     former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
-    within = name != site.state_dir and "/" not in name
+    in_var_lib = name != site.state_dir and "/" not in name
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*_variables(former), _quoted(f"FLASK_APP={site.app}")],
-        "ExecStart": [" ".join(map(_quoted, (*site.command, "cluster", "agent")))],
-        "StateDirectory": [name] if within else [],
+        "Environment": [*_other_variables(former), _quote(f"FLASK_APP={site.app}")],
+        "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
+        "StateDirectory": [name] if in_var_lib else [],
     }
     granted = former.get("AmbientCapabilities", [])  # a hand-written unit may have no bounds, and needs them in ours
     for key in _RIGHTS:
-        rights = " ".join([*stated.get(key, []), *former.get(key, []), *granted]).split()
+        rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
         values[key] = [" ".join(dict.fromkeys(right for right in rights if right.startswith("CAP_")))]
     if any(path.startswith(_HOMES) for path in (site.app, site.command[0])):
         values["ProtectHome"] = ["read-only"]
-    more = {key: lines for key, lines in former.items() if key not in stated}
+    site_settings = {key: lines for key, lines in former.items() if key not in defaults}
     if site.environment_files:
-        more["EnvironmentFile"] = [_escaped(path) for path in site.environment_files]
-    more["ReadWritePaths"] = _writable([] if within else [site.state_dir], site.writes, more.get("ReadWritePaths", []))
+        site_settings["EnvironmentFile"] = [_escape(path) for path in site.environment_files]
+    site_settings["ReadWritePaths"] = _writable_paths(
+        [] if in_var_lib else [site.state_dir], site.writes, site_settings.get("ReadWritePaths", [])
+    )
     lines = []
     for line in text.splitlines():
         key = line.partition("=")[0]
@@ -88,44 +90,44 @@ def render(site: Site, shipped: str | None = None) -> str:
             continue
         lines += [f"{key}={value}" for value in values.pop(key) if value]
         if key == "ExecStart":
-            lines += [f"{own}={value}" for own, found in more.items() for value in found]
+            lines += [f"{own}={value}" for own, own_values in site_settings.items() for value in own_values]
     return "\n".join(lines) + "\n"
 
 
-def _variables(former: dict[str, list[str]]) -> list[str]:
+def _other_variables(former: dict[str, list[str]]) -> list[str]:
     """Return the lines of a unit that set variables other than ``FLASK_APP``."""
     return [line for line in former.get("Environment", []) if re.search(r"(?:^|\s)[\"']?(?!FLASK_APP=)\w+=", line)]
 
 
-def _writable(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
+def _writable_paths(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
     """Return ``ReadWritePaths``: required paths, then optional ones, which may be on an unmounted disk."""
-    found = [_quoted(path) for path in needed]
-    words = [*map(_quoted, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
-    return [*found, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in words if word not in found)]
+    required = [_quote(path) for path in needed]
+    optional = [*map(_quote, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
+    return [*required, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in optional if word not in required)]
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("%", "%%")
 
 
-def _quoted(word: str) -> str:
+def _quote(word: str) -> str:
     """Return a word of a command or a list, as systemd reads it."""
-    word = _escaped(word).replace("\\", "\\\\")
+    word = _escape(word).replace("\\", "\\\\")
     return word if re.fullmatch(r"[\w%+,./:=@\\-]+", word) else '"' + word.replace('"', '\\"') + '"'
 
 
 def read(text: str, section: str = "Service") -> dict[str, list[str]]:
     """Parse a section of a unit followed by its drop-ins. Values accumulate; an empty one resets them."""
-    found: dict[str, list[str]] = {}
-    within = ""
+    settings: dict[str, list[str]] = {}
+    current_section = ""
     for line in re.sub(r"\\\n[ \t]*", " ", text).splitlines():
         line = line.strip()
         if line.startswith("["):
-            within = line.strip("[]")
-        elif within == section and "=" in line and line[0] not in "#;":
+            current_section = line.strip("[]")
+        elif current_section == section and "=" in line and line[0] not in "#;":
             key, _, value = (part.strip() for part in line.partition("="))
-            found[key] = [*found.get(key, []), value] if value else []
-    return found
+            settings[key] = [*settings.get(key, []), value] if value else []
+    return settings
 
 
 def state_dir(installed: str) -> str:
@@ -143,22 +145,22 @@ def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[st
 
     :param installed: the unit with its drop-ins behind it.
     """
-    here = read(installed)
+    present_settings = read(installed)
     for key, values in read(SHIPPED.read_text() if shipped is None else shipped).items():
-        present = " ".join(here.get(key, []))
+        present = " ".join(present_settings.get(key, []))
         wanted = " ".join(values)
-        if _OWN.fullmatch(key):
+        if _NOT_COMPARED.fullmatch(key):
             continue
         if key == "AmbientCapabilities":  # it may have more
             missing = not set(wanted.upper().split()) <= set(present.upper().split())
         else:
-            missing = here.get(key, [])[-1:] != values[-1:]
+            missing = present_settings.get(key, [])[-1:] != values[-1:]
         if missing:
             yield key, present, wanted
 
 
 #: Each of these implies ``NoNewPrivileges`` for a user without CAP_SYS_ADMIN (systemd.exec(5)).
-_IMPLIES = (
+_IMPLYING_NO_NEW_PRIVILEGES = (
     "NoNewPrivileges",
     "DynamicUser",
     "LockPersonality",
@@ -181,5 +183,8 @@ _IMPLIES = (
 
 def forbids_setuid(installed: str) -> bool:
     """Return whether the unit disables setuid, which pppd needs."""
-    here = read(installed)
-    return any(here.get(key, [])[-1:] not in ([], ["no"], ["false"], ["0"], ["off"]) for key in _IMPLIES)
+    present_settings = read(installed)
+    return any(
+        present_settings.get(key, [])[-1:] not in ([], ["no"], ["false"], ["0"], ["off"])
+        for key in _IMPLYING_NO_NEW_PRIVILEGES
+    )

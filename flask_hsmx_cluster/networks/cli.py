@@ -8,35 +8,35 @@ from typing import IO, TypeVar
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
+    Output,
     Section,
     echo,
     group,
     print_finding,
-    print_json,
+    send,
     subcommand,
+    wants_json,
 )
+from ..core.health.text import describe_unprobed
+from ..core.node.api import GetStatus, ListPorts
+from ..core.web.state import state
 from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
+from ..interfaces.api import InterfaceReport
 from ..settings import parsing
-from ..settings.cli import confirm_option, save_change
-from ..settings.cli_saving import (
-    in_force,
-    print_unconfirmed,
-    propose,
-    save,
-)
-from ..text.status import unprobed
+from ..settings.cli_options import confirm_option
+from ..settings.cli_saving import SettingsInForce, list_port_names, print_saved, print_unconfirmed, save_change
 from ..translate import gettext as _
 from ..translate import ngettext
 from . import alias_import, edit
 from . import text as advertising
+from .api import ImportResult
 from .config import ADVERTISE
 
 T = TypeVar("T")
 #: Indents a line of the list that continues the entry above it.
-_BELOW = " " * 9
+_CONTINUATION_INDENT = " " * 9
 
 
 @group("network", Section.CONFIGURE, order=20)
@@ -48,78 +48,82 @@ def network() -> None:
 
 
 #: A shell splits ``10.0.0.7 255.255.255.0``: the arguments are put together again.
-_more = click.argument("more", nargs=-1, metavar="")
+_more_arguments = click.argument("more", nargs=-1, metavar="")
 
 
 @subcommand(network)
 @click.option("--filter", "text", default="", help="List only entries that contain this text.")
-def _list(text: str, as_json: bool) -> None:
+def _list(text: str) -> Output:
     """List networks, aliases and routes."""
-    found = edit.entries(in_force()["settings"], text)
-    if as_json:
-        return print_json({"entries": [vars(entry) for entry in found]})
-    advertises = any(entry.advertise for entry in found)
-    sent = {row["port"]: row for row in call("status")["router_advertisements"]} if advertises else {}
-    for entry in found:
+    entries = edit.entries(SettingsInForce().settings, text)
+    return Output({"entries": [vars(entry) for entry in entries]}, lambda _reply: _print_entries(entries))
+
+
+def _print_entries(entries: list[edit.Entry]) -> None:
+    advertises = any(entry.advertise for entry in entries)
+    advertisements = {row["port"]: row for row in send(GetStatus())["router_advertisements"]} if advertises else {}
+    for entry in entries:
         _print_entry(entry)
         if entry.advertise:
-            state = advertising.state(sent.get(entry.port))
+            progress = advertising.state(advertisements.get(entry.port))
             kind = advertising.kind(entry.advertise)
-            echo(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
-    if not found:
+            echo(_CONTINUATION_INDENT + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=progress))
+    if not entries:
         echo(_("No entries."))
-    return None
 
 
 @subcommand(network)
 @click.argument("address", metavar="ADDRESS/PREFIX")
 @click.argument("port", default="", metavar="INTERFACE")
-@_more
+@_more_arguments
 @click.option("--name", default="", help="A name for the network.")
 @click.option("--advertise", type=click.Choice(ADVERTISE[1:]), help="Send router advertisements (IPv6).")
 @click.option("--dns", default="", metavar="ADDRESS", help="DNS server to advertise.")
-def add(
-    address: str, port: str, more: tuple[str, ...], name: str, advertise: str | None, dns: str, as_json: bool
-) -> None:
+def add(address: str, port: str, more: tuple[str, ...], name: str, advertise: str | None, dns: str) -> Output:
     """Add a guest network.
 
     ADDRESS is the gateway's address in it. INTERFACE must have the same name on both gateways.
     """
-    address, port = _address_and_port(address, port, *more)
-    row = _typed("networks.address", lambda: edit.network(address, port, name, advertise or "", dns, _ports()))
-    save_change(lambda settings: edit.added(settings, "networks", [row]), as_json)
+    address, port = _split_address_and_port(address, port, *more)
+    row = _parse_argument(
+        "networks.address", lambda: edit.network(address, port, name, advertise or "", dns, list_port_names())
+    )
+    return save_change(lambda settings: edit.added(settings, "networks", [row]))
 
 
 @subcommand(network)
 @click.argument("address")
 @click.argument("kind", type=click.Choice([*ADVERTISE[1:], "none"]))
 @click.option("--dns", default="", metavar="ADDRESS", help="DNS server to advertise.")
-def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
+def advertise(address: str, kind: str, dns: str) -> Output:
     """Set a network's IPv6 router advertisements.
 
     ADDRESS is the gateway's address in the network. slaac: guests configure their own addresses. stateless-dhcp: like
     slaac, with other settings from DHCPv6. dhcp: guests get their addresses from DHCPv6.
     """
-    word = "" if kind == "none" else kind
-    save_change(
-        lambda settings: _typed("networks.advertise", lambda: edit.with_advertisements(settings, address, word, dns)),
-        as_json,
+    mode = "" if kind == "none" else kind
+    return save_change(
+        lambda settings: _parse_argument(
+            "networks.advertise", lambda: edit.with_advertisements(settings, address, mode, dns)
+        )
     )
 
 
 @subcommand(network)
 @click.argument("address", metavar="ADDRESS[/PREFIX]")
 @click.argument("port", default="", metavar="INTERFACE")
-@_more
+@_more_arguments
 @click.option("--note", default="", help="A note on the alias.")
-def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json: bool) -> None:
+def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Output:
     """Add an IP alias.
 
     ADDRESS is an additional address of the active gateway on INTERFACE, or a range such as 10.0.0.7-9.
     """
-    address, port = _address_and_port(address, port, *more)
-    rows = _typed("aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, _ports()))
-    save_change(lambda settings: edit.added(settings, "aliases", rows), as_json)
+    address, port = _split_address_and_port(address, port, *more)
+    rows = _parse_argument(
+        "aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, list_port_names())
+    )
+    return save_change(lambda settings: edit.added(settings, "aliases", rows))
 
 
 @subcommand(network)
@@ -127,54 +131,61 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json
 @click.option("--port", default="", help="Interface for lines that do not name one.")
 @click.option("--dry-run", is_flag=True, help="Show what would be added, and change nothing.")
 @confirm_option
-def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: int | None, as_json: bool) -> None:
+def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: int | None) -> Output:
     """Add IP aliases from a file.
 
     Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
-    answer = alias_import.add(call, _text(file), port, dry_run, confirm_within)
-    if as_json:
-        return print_json(answer)
-    if dry_run:
-        echo(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
-        for entry in edit.entries(answer):
-            _print_entry(entry)
-    else:
-        echo(_("Saved as revision %(n)s.", n=answer["revision"]))
-        echo(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
-        if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
-            echo(_("The other gateway is not reachable. It receives the change when it is back."))
-        print_unconfirmed(answer.get("unconfirmed"))
-        if answer["unprobed"]:
-            echo(unprobed(answer["unprobed"]))
-    for text in answer["left_out"]:
+    result = alias_import.add(state().call, _read_text(file), port, dry_run, confirm_within)
+    return Output(result, _print_import_preview if dry_run else _print_imported)
+
+
+def _print_import_preview(result: ImportResult) -> None:
+    echo(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(result["aliases"])))
+    for entry in edit.entries(result):
+        _print_entry(entry)
+    _print_import_warnings(result)
+
+
+def _print_imported(result: ImportResult) -> None:
+    echo(_("Saved as revision %(n)s.", n=result["revision"]))
+    echo(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(result["aliases"])))
+    if not result["delivered"] and len(SettingsInForce().settings["nodes"]) > 1:
+        echo(_("The other gateway is not reachable. It receives the change when it is back."))
+    print_unconfirmed(result.get("unconfirmed"))
+    if result["unprobed"]:
+        echo(describe_unprobed(result["unprobed"]))
+    _print_import_warnings(result)
+
+
+def _print_import_warnings(result: ImportResult) -> None:
+    for text in result["left_out"]:
         echo(f"  ! {text}", err=True)
-    for finding in answer["findings"]:
-        print_finding(Finding(**finding), err=True)
-    return None
+    for finding in result["findings"]:
+        print_finding(finding, err=True)
 
 
 @subcommand(network)
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
-@_more
+@_more_arguments
 @click.option("--port", default="", help="Interface of the router's network, if it is ambiguous.")
-def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_json: bool) -> None:
+def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> Output:
     """Add a route.
 
     ROUTER must be in one of the shared networks.
     """
-    words = [destination, via, *more]
-    target = " ".join(words[:-1]).removesuffix(" via")
-    router = words[-1]
-    row = _typed("routes.destination", lambda: edit.route(target, router, port, _ports()))
-    save_change(lambda settings: edit.added(settings, "routes", [row]), as_json)
+    arguments = [destination, via, *more]
+    target = " ".join(arguments[:-1]).removesuffix(" via")
+    router = arguments[-1]
+    row = _parse_argument("routes.destination", lambda: edit.route(target, router, port, list_port_names()))
+    return save_change(lambda settings: edit.added(settings, "routes", [row]))
 
 
 @subcommand(network)
 @click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
-def remove(names: tuple[str, ...], as_json: bool) -> None:
+def remove(names: tuple[str, ...]) -> Output:
     """Remove networks, IP aliases or routes.
 
     Name networks and aliases by their address, and routes by their destination. Whole lines of `network list` are
@@ -183,21 +194,24 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
     if names == ("-",):
         names = tuple(
             line
-            for line in _text(sys.stdin.buffer).splitlines()
-            if not line.startswith(_BELOW) or parsing.address_in(parsing.tidy(line).partition(" ")[0])
+            for line in _read_text(sys.stdin.buffer).splitlines()
+            if not line.startswith(_CONTINUATION_INDENT) or parsing.address_in(parsing.tidy(line).partition(" ")[0])
         )
-    save_change(lambda settings: edit.removed(settings, names), as_json)
+    return save_change(lambda settings: edit.removed(settings, names))
 
 
 @subcommand(network)
-def interfaces(as_json: bool) -> None:
+def interfaces() -> Output:
     """Show both gateways' own addresses.
 
     Compares the settings with the addresses that the gateways currently have.
     """
-    report = interfaces_edit.report(in_force(), call("ports")["ports"], *interfaces_edit.ask_peer_ports(call))
-    if as_json:
-        return print_json(report)
+    current = SettingsInForce().reply
+    report = interfaces_edit.report(current, send(ListPorts())["ports"], *interfaces_edit.ask_peer_ports(state().call))
+    return Output(report, _print_interfaces)
+
+
+def _print_interfaces(report: InterfaceReport) -> None:
     for row in report["interfaces"]:
         echo(f"{row['port']:15} {', '.join(row['mine']) or '–':40} {', '.join(row['other']) or '–'}")
     for result in report["read_back"]:
@@ -206,7 +220,6 @@ def interfaces(as_json: bool) -> None:
         echo(f"! {text}")
     if error := report["unanswered"]:
         echo(f"! {error['message']} {error['remedy']}")
-    return None
 
 
 @subcommand(network)
@@ -218,73 +231,58 @@ def interfaces(as_json: bool) -> None:
     default=None,
     help="Allow the two gateways' addresses to be in different subnets, or require one subnet.",
 )
-def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None, as_json: bool) -> None:
+def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None) -> Output:
     """Set a gateway's own addresses.
 
     Without addresses, the GATEWAY's own network configuration manages INTERFACE.
     """
-    read = _typed(f"interfaces.{port}", lambda: {"addresses": interfaces_edit.addresses(" ".join(addresses))})
-    held = in_force()
-    node_id = next((node["node_id"] for node in held["settings"]["nodes"] if node["name"] == gateway), None)
-    if node_id is None:
-        names = ", ".join(node["name"] for node in held["settings"]["nodes"])
-        raise ChecksFailed(
-            [
-                Finding(
-                    "malformed",
-                    _("No gateway is called %(name)s.", name=gateway),
-                    _("Use one of these names: %(names)s.", names=names),
-                )
-            ]
-        )
-    port = parsing.port(port, _ports())
-    wanted = interfaces_edit.with_addresses(held["settings"], port, {node_id: read["addresses"]}, apart)
-    save(held, wanted, as_json)
+    parsed = _parse_argument(f"interfaces.{port}", lambda: interfaces_edit.addresses(" ".join(addresses)))
+    current = SettingsInForce()
+    node_ids = {node["name"]: node["node_id"] for node in current.settings["nodes"]}
+    if gateway not in node_ids:
+        text = _("No gateway is called %(name)s.", name=gateway)
+        remedy = _("Use one of these names: %(names)s.", names=", ".join(node_ids))
+        raise ChecksFailed([Finding("malformed", text, remedy)])
+    port = parsing.port(port, list_port_names())
+    return current.save(interfaces_edit.with_addresses(current.settings, port, {node_ids[gateway]: parsed}, apart))
 
 
 @subcommand(network)
-def fetch_interfaces(as_json: bool) -> None:
+def fetch_interfaces() -> Output:
     """Import the other gateway's addresses.
 
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
-    held = in_force()
-    (peer_ports, error) = interfaces_edit.ask_peer_ports(call)
+    current = SettingsInForce()
+    peer_ports, error = interfaces_edit.ask_peer_ports(state().call)
     if error is not None:
         raise error
-    report = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
-    peer_id = next(node["node_id"] for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"])
-    wanted = held["settings"]
+    report = interfaces_edit.report(current.reply, send(ListPorts())["ports"], peer_ports)
+    peer_id = next(node["node_id"] for node in current.settings["nodes"] if node["node_id"] != current.node_id)
+    changed = current.settings
     filled = {}
     for row in report["interfaces"]:
-        if not row["other"] and (found := report["fetched"].get(row["port"])):
-            filled[row["port"]] = found
-            both = {held["node_id"]: list(row["mine"]), peer_id: found}
-            wanted = interfaces_edit.with_addresses(wanted, row["port"], both)
-    if not as_json:
+        if not row["other"] and (peer_addresses := report["fetched"].get(row["port"])):
+            filled[row["port"]] = peer_addresses
+            by_node = {current.node_id: list(row["mine"]), peer_id: peer_addresses}
+            changed = interfaces_edit.with_addresses(changed, row["port"], by_node)
+    if not wants_json():
         for text in report["unmatched"]:
             echo(f"! {text}")
+    summary = {"filled": filled, "unmatched": report["unmatched"]}
     if not filled:
-        return (
-            print_json({"filled": {}, "unmatched": report["unmatched"]}) if as_json else echo(_("Nothing to fill in."))
-        )
-    if as_json:
-        answer = propose(held, wanted)
-        return print_json({**answer, "filled": filled, "unmatched": report["unmatched"]})
-    return save(held, wanted, as_json)
+        return Output(summary, _("Nothing to fill in."))
+    result = current.propose(changed)
+    return Output({**result, **summary}, lambda _reply: print_saved(changed, result))
 
 
 def _print_entry(entry: edit.Entry) -> None:
     echo(f"{edit.kind(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
 
 
-def _ports() -> set[str]:
-    return {port["name"] for port in call("ports")["ports"]}
-
-
-def _address_and_port(*arguments: str) -> tuple[str, str]:
+def _split_address_and_port(*arguments: str) -> tuple[str, str]:
     """Split arguments into address and port. The port is empty if the address names it after ``@``."""
-    *before, last = [word for word in arguments if word] or [""]
+    *before, last = [argument for argument in arguments if argument] or [""]
     text = " ".join([*before, last])
     try:
         if parsing.parse_address(text).port:
@@ -294,7 +292,7 @@ def _address_and_port(*arguments: str) -> tuple[str, str]:
     raise click.UsageError(_("Missing argument 'INTERFACE'."))
 
 
-def _text(file: IO[bytes]) -> str:
+def _read_text(file: IO[bytes]) -> str:
     try:
         return alias_import.decoded(file.read(alias_import.MAX_FILE + 1))
     except OSError as error:
@@ -303,9 +301,9 @@ def _text(file: IO[bytes]) -> str:
         ) from None
 
 
-def _typed(field: str, read: Callable[[], T]) -> T:
+def _parse_argument(field: str, parse: Callable[[], T]) -> T:
     try:
-        return read()
+        return parse()
     except ValueError as error:
         raise ChecksFailed(
             [Finding("malformed", str(error), _("Run the command with `--help` for the format."), field)]

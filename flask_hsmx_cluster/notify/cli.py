@@ -6,19 +6,22 @@ from typing import Any
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
     Function,
+    Output,
     Section,
     echo,
     group,
-    print_json,
+    send,
     subcommand,
 )
+from ..core.settings.json_form import SettingsJson
 from ..errors import ChecksFailed
-from ..settings.cli import confirm_option, list_entries, save_change, save_entry
+from ..settings.cli_options import confirm_option
+from ..settings.cli_saving import list_entries, save_change, save_entry
 from ..values import Json
 from . import config
+from .api import SendTestMessage
 from .parsing import normalised
 from .web import TARGETS, check_target, describe_state, describe_test
 
@@ -31,7 +34,7 @@ def notify_group() -> None:
     """
 
 
-def _options(function: Function) -> Function:
+def _target_options(function: Function) -> Function:
     """Add a target's options. An omitted option keeps its value."""
     for names, kind, text in (
         ("--remind-h", int, "Hours between reminders while an alarm lasts; 0: no reminders."),
@@ -52,69 +55,64 @@ def _options(function: Function) -> Function:
 
 
 @subcommand(notify_group)
-def _list(as_json: bool) -> None:
+def _list() -> Output:
     """List the targets and their status."""
-    list_entries(TARGETS, "targets", _line, "There are no notification targets.", as_json)
+    return list_entries(TARGETS, "targets", _format_target, "There are no notification targets.")
 
 
 @subcommand(notify_group)
 @click.argument("kind", type=click.Choice(config.KINDS))
 @click.argument("name")
-@_options
+@_target_options
 @confirm_option
-def add(**options: Any) -> None:
+def add(**options: Any) -> Output:
     """Add a target.
 
     Check it afterwards with the command test.
     """
-    save_entry(TARGETS, options, {**vars(config.Target("", "", "")), "recipients": []}, _read_target)
+    return save_entry(TARGETS, options, {**vars(config.Target("", "", "")), "recipients": []}, _normalise_target)
 
 
 @subcommand(notify_group)
 @click.argument("name")
-@_options
+@_target_options
 @confirm_option
-def change(**options: Any) -> None:
+def change(**options: Any) -> Output:
     """Change a target.
 
     Omitted options keep their values. A new server or user name requires the password again.
     """
-    save_entry(TARGETS, options, read=_read_target)
+    return save_entry(TARGETS, options, normalise=_normalise_target)
 
 
 @subcommand(notify_group)
 @click.argument("name")
 @confirm_option
-def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
+def remove(name: str, confirm_within: int | None) -> Output:
     """Remove a target."""
-    save_change(lambda settings: TARGETS.removed(settings, name), as_json, confirm_within)
+    return save_change(lambda settings: TARGETS.removed(settings, name), confirm_within)
 
 
 @subcommand(notify_group)
 @click.argument("name")
-@click.pass_context
-def test(context: click.Context, name: str, as_json: bool) -> None:
+def test(name: str) -> Output:
     """Send a test message from this gateway.
 
     Prints the server's reply. Exits with 1 if the message was not delivered.
     """
-    answer = call("notify_test", name=name)
-    if as_json:
-        print_json(answer)
-    else:
-        echo(describe_test(name, answer), err=not answer["delivered"])
-    if not answer["delivered"]:
-        context.exit(1)
+    report = send(SendTestMessage(name=name))
+    failed = not report["delivered"]
+    return Output(report, lambda _report: echo(describe_test(name, report), err=failed), failed)
 
 
-def _read_target(typed: Json, present: Json) -> Json:
+def _normalise_target(typed: Json, current: SettingsJson) -> Json:
     row = normalised(typed)
-    wanted = TARGETS.saved(present, row, new=row["name"] not in TARGETS.by_name(present))
-    if findings := check_target(row, wanted, present):
+    changed = TARGETS.saved(current, row, new=row["name"] not in TARGETS.by_name(current))
+    if findings := check_target(row, changed, current):
         raise ChecksFailed(findings)
     return row
 
 
-def _line(row: Json, state: Json | None) -> str:
-    sign, _kind, text = describe_state(row, state)
+def _format_target(row: Json, status: Json | None) -> str:
+    sign, _kind, text = describe_state(row, status)
     return f"{sign} {row['name']:16} {row['kind']:8} {row['address']:40} {text}"

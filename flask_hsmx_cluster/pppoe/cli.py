@@ -6,18 +6,19 @@ from typing import Any
 
 import click
 
-from ..cli.base import call
 from ..core.cli.base import (
     Function,
+    Output,
     Section,
-    echo,
     group,
-    print_json,
+    send,
     subcommand,
 )
-from ..settings.cli import confirm_option, list_entries, save_change, save_entry
+from ..settings.cli_options import confirm_option
+from ..settings.cli_saving import list_entries, save_change, save_entry
 from ..values import Json
 from . import config
+from .api import SetConnection
 from .web import CONNECTIONS, unknown_state
 
 
@@ -29,7 +30,7 @@ def pppoe_group() -> None:
     """
 
 
-def _options(function: Function) -> Function:
+def _connection_options(function: Function) -> Function:
     """Add a connection's options. An omitted option keeps its value."""
     for names, kind, text in (
         ("--mtu", int, f"MTU in bytes; usually {config.MTU[1]}."),
@@ -47,71 +48,64 @@ def _options(function: Function) -> Function:
 
 
 @subcommand(pppoe_group)
-def _list(as_json: bool) -> None:
+def _list() -> Output:
     """List the connections and their status."""
-    list_entries(CONNECTIONS, "connections", _line, "There are no PPPoE connections.", as_json)
+    return list_entries(CONNECTIONS, "connections", _format_connection, "There are no PPPoE connections.")
 
 
 @subcommand(pppoe_group)
 @click.argument("name")
-@_options
+@_connection_options
 @confirm_option
-def add(**options: Any) -> None:
+def add(**options: Any) -> Output:
     """Add a connection.
 
     The password is prompted for, or read from standard input.
     """
     if not options["password_stdin"]:
         options["password"] = click.prompt("Password", hide_input=True, err=True)
-    save_entry(CONNECTIONS, options, vars(config.Connection("", "", "", "")))
+    return save_entry(CONNECTIONS, options, vars(config.Connection("", "", "", "")))
 
 
 @subcommand(pppoe_group)
 @click.argument("name")
-@_options
+@_connection_options
 @confirm_option
-def change(**options: Any) -> None:
+def change(**options: Any) -> Output:
     """Change a connection.
 
     Omitted options keep their values. A new interface or user name requires the password again.
     """
-    save_entry(CONNECTIONS, options)
+    return save_entry(CONNECTIONS, options)
 
 
 @subcommand(pppoe_group)
 @click.argument("name")
 @confirm_option
-def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
+def remove(name: str, confirm_within: int | None) -> Output:
     """Remove a connection."""
-    save_change(lambda settings: CONNECTIONS.removed(settings, name), as_json, confirm_within)
+    return save_change(lambda settings: CONNECTIONS.removed(settings, name), confirm_within)
 
 
 @subcommand(pppoe_group)
 @click.argument("name")
-def connect(name: str, as_json: bool) -> None:
+def connect(name: str) -> Output:
     """Dial a connection now.
 
     This ends a manual disconnection or the wait for the next attempt.
     """
-    _set_connected(name, True, as_json)
+    return Output(send(SetConnection(name=name, connect=True)), f"{name} is being dialled.")
 
 
 @subcommand(pppoe_group)
 @click.argument("name")
-def disconnect(name: str, as_json: bool) -> None:
+def disconnect(name: str) -> Output:
     """Disconnect a connection.
 
     It stays disconnected until you connect it, or until the next failover.
     """
-    _set_connected(name, False, as_json)
+    return Output(send(SetConnection(name=name, connect=False)), f"{name} is disconnected.")
 
 
-def _set_connected(name: str, on: bool, as_json: bool) -> None:
-    answer = call("pppoe", name=name, connect=on)
-    if as_json:
-        return print_json(answer)
-    return echo(f"{name} is being dialled." if on else f"{name} is disconnected.")
-
-
-def _line(row: Json, state: Json | None) -> str:
-    return f"{row['name']:16} {row['port']:15} {state['text'] if state else unknown_state()}"
+def _format_connection(row: Json, status: Json | None) -> str:
+    return f"{row['name']:16} {row['port']:15} {status['text'] if status else unknown_state()}"

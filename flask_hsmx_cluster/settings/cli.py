@@ -1,103 +1,53 @@
-"""``flask cluster settings``, and the helpers of the commands that list, add, change and remove entries."""
+"""``flask cluster settings``: shows, changes and restores the settings."""
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from functools import partial
+from typing import Literal, get_args
 
 import click
 from flask.cli import AppGroup
 
-from ..cli.base import call, int_range
 from ..core.cli.base import (
     Command,
-    Function,
+    Output,
     Section,
     echo,
     json_option,
     listed_in,
-    print_json,
     prints_output,
+    send,
     subcommand,
+    wants_json,
 )
+from ..core.cli.options import int_range
+from ..core.rpc.request import arguments_of
+from ..core.settings.json_form import AdvancedJson, LinkJson, SettingsJson
 from ..errors import ChecksFailed, Finding
-from ..settings.cli_options import Time
-from ..settings.cli_saving import (
-    in_force,
+from ..values import read
+from . import api, differences, fields, parsing
+from .cli_options import confirm_option, dry_run_option
+from .cli_saving import (
+    SaveFlags,
+    SettingsInForce,
+    list_port_names,
     print_differences,
     print_saved,
     print_unconfirmed,
-    read_password,
-    save,
+    save_flags,
 )
-from ..values import Json
-from ..verbs import CONFIRM_TIME, VERBS
-from . import differences, fields, parsing
+from .model import LinkKind
 
 
-def save_change(change: Callable[[Json], Json], as_json: bool, confirm_within: int | None = None) -> None:
-    """Apply a change to the current settings, and save the result."""
-    held = in_force()
-    save(held, change(held["settings"]), as_json, **_how(confirm_within))
-
-
-def save_entry(
-    entries: fields.NamedEntries,
-    options: Json,
-    defaults: Json | None = None,
-    read: Callable[[Json, Json], Json] = lambda row, _settings: row,
-) -> None:
-    """Save a command's options as a new entry with ``defaults``, or else into the existing entry.
-
-    :param read: takes the typed entry and the settings in force, and returns the entry to store.
-    """
-    given = {key: value for key, value in options.items() if value is not None}
-    if given.pop("password_stdin"):  # first: the settings may change while this waits
-        given["password"] = read_password()
-    held = in_force()
-    as_json = given.pop("as_json")
-    how = _how(given.pop("confirm_within", None))
-    row = read((defaults or entries.named(held["settings"], given["name"])) | given, held["settings"])
-    save(held, entries.saved(held["settings"], row, new=defaults is not None), as_json, **how)
-
-
-def list_entries(
-    entries: fields.NamedEntries, json_key: str, line: Callable[[Json, Json | None], str], empty: str, as_json: bool
-) -> None:
-    """Print the entries. ``line`` formats an entry with its state on this gateway."""
-    rows = entries.rows(in_force()["settings"])
-    states = entries.by_name(call("status"))
-    if as_json:
-        print_json({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]})
-    else:
-        for text in [line(row, states.get(row["name"])) for row in rows] or [empty]:
-            echo(text)
-
-
-confirm_option = click.option(
-    "--confirm-within",
-    type=Time("s", int_range(CONFIRM_TIME)),
-    help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
-)
-
-
-def _how_to_save(function: Function) -> Function:
-    """Add the options that save on trial, or not at all."""
-    function = click.option("--dry-run", is_flag=True, help="Show what would change; save nothing.")(function)
-    return confirm_option(function)
-
-
-def _how(confirm_within: int | None, dry_run: bool = False) -> Json:
-    """Return only the options that were given: an older agent knows neither."""
-    return {name: value for name, value in (("confirm_within_s", confirm_within), ("dry_run", dry_run)) if value}
-
-
-class _Settings(Command, AppGroup):
+class _CommandGroup(Command, AppGroup):
     """A command that also has subcommands."""
 
 
 @listed_in(Section.CONFIGURE, order=10)
-@click.group("settings", cls=_Settings, invoke_without_command=True, short_help="Show, change or restore the settings.")
+@click.group(
+    "settings", cls=_CommandGroup, invoke_without_command=True, short_help="Show, change or restore the settings."
+)
 @click.option(
     "--set",
     "edits",
@@ -111,123 +61,121 @@ class _Settings(Command, AppGroup):
 )
 @click.option(
     "--keep",
-    type=click.Choice(VERBS["resolve_conflict"].arguments["keep"].schema["enum"]),
+    type=click.Choice(arguments_of(api.ResolveConflict)["keep"].schema["enum"]),
     help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.",
 )
-@_how_to_save
+@confirm_option
+@dry_run_option
 @json_option
 @prints_output
 def _settings(
-    edits: tuple[str, ...], keep: str | None, confirm_within: int | None, dry_run: bool, as_json: bool
-) -> None:
+    edits: tuple[str, ...], keep: Literal["mine", "theirs"] | None, confirm_within: int | None, dry_run: bool
+) -> Output | None:
     """Show the cluster's settings, change some of them, or resolve a conflict."""
-    how = _how(confirm_within, dry_run)
+    flags = save_flags(confirm_within, dry_run)
     if click.get_current_context().invoked_subcommand:
-        if edits or keep or how or as_json:
+        if edits or keep or flags or wants_json():
             raise click.UsageError("Put the options after the subcommand.")
-    elif keep and edits:
+        return None
+    if keep and edits:
         raise click.UsageError("Resolve the conflict with --keep first, then change the settings.")
-    elif edits:
-        _change(edits, as_json, how)
-    elif how:
+    if edits:
+        return _save_edits(edits, flags)
+    if flags:
         raise click.UsageError("--confirm-within and --dry-run need --set.")
-    elif keep:
-        answer = call("resolve_conflict", keep=keep)
-        _report(answer, f"The conflict is resolved: revision {answer['revision']} is in force.", as_json)
-    elif as_json:
-        print_json(call("settings"))
-    else:
-        _print_settings(call("settings"))
+    if keep:
+        reply = send(api.ResolveConflict(keep=keep))
+        return Output(reply, f"The conflict is resolved: revision {reply['revision']} is in force.")
+    return Output(send(api.GetSettings()), _print_settings)
 
 
 @subcommand(_settings)
-def confirm(as_json: bool) -> None:
+def confirm() -> Output:
     """Keep the unconfirmed settings."""
-    answer = call("confirm_settings")
-    _report(answer, f"Revision {answer['revision']} is confirmed and stays in force.", as_json)
-    if not answer["delivered"] and not as_json:
+    return Output(send(api.ConfirmSettings()), _print_confirmed)
+
+
+def _print_confirmed(result: api.SaveResult) -> None:
+    echo(f"Revision {result['revision']} is confirmed and stays in force.")
+    if not result["delivered"]:
         echo("The other gateway is not reachable. If it is running and stays cut off, it restores the former settings.")
 
 
 @subcommand(_settings)
-def revert(as_json: bool) -> None:
+def revert() -> Output:
     """Undo the unconfirmed settings now."""
-    answer = call("revert_settings")
-    _report(answer, f"The former settings are back, as revision {answer['revision']}.", as_json)
+    reply = send(api.RevertSettings())
+    return Output(reply, f"The former settings are back, as revision {reply['revision']}.")
 
 
 @subcommand(_settings)
 @click.option(
     "--before",
-    type=int_range(VERBS["revisions"].arguments["before"]),
+    type=int_range(api.ListRevisions, "before"),
     metavar="REVISION",
     help="List older revisions than this.",
 )
-def revisions(before: int | None, as_json: bool) -> None:
+def revisions(before: int | None) -> Output:
     """List the latest revisions and their changes."""
-    found = call("revisions", **({} if before is None else {"before": before}))
-    if as_json:
-        return print_json(found)
-    for entry in found["revisions"]:
-        who = "restored automatically" if entry["automatic"] else _saved_by(entry)
-        echo(f"Revision {entry['revision']}{' (in force)' if entry['in_force'] else ''}, {entry['changed_at']}, {who}")
+    return Output(send(api.ListRevisions() if before is None else api.ListRevisions(before=before)), _print_revisions)
+
+
+def _print_revisions(reply: api.RevisionList) -> None:
+    for entry in reply["revisions"]:
+        origin = "restored automatically" if entry["automatic"] else _describe_author(entry)
+        in_force = " (in force)" if entry["in_force"] else ""
+        echo(f"Revision {entry['revision']}{in_force}, {entry['changed_at']}, {origin}")
         print_differences(entry)
-    if found["more"]:
-        echo(f"Older revisions: flask cluster settings revisions --before {found['revisions'][-1]['revision']}")
-    return None
+    if reply["more"]:
+        echo(f"Older revisions: flask cluster settings revisions --before {reply['revisions'][-1]['revision']}")
 
 
 @subcommand(_settings)
-@click.argument("revision", type=int_range(VERBS["restore_revision"].arguments["revision"]))
-@_how_to_save
-def restore(revision: int, confirm_within: int | None, dry_run: bool, as_json: bool) -> None:
+@click.argument("revision", type=int_range(api.RestoreRevision, "revision"))
+@confirm_option
+@dry_run_option
+def restore(revision: int, confirm_within: int | None, dry_run: bool) -> Output:
     """Go back to a revision, as a new revision."""
-    paired = len(in_force()["settings"]["nodes"]) > 1
-    print_saved(call("restore_revision", revision=revision, **_how(confirm_within, dry_run)), paired, as_json)
+    settings = SettingsInForce().settings
+    reply = send(api.RestoreRevision(revision=revision, **save_flags(confirm_within, dry_run)))
+    return Output(reply, partial(print_saved, settings))
 
 
-def _report(answer: Json, text: str, as_json: bool) -> None:
-    if as_json:
-        print_json(answer)
-    else:
-        echo(text)
-
-
-def _change(edits: tuple[str, ...], as_json: bool, how: Json) -> None:
-    held = in_force()
-    wanted = copy.deepcopy(held["settings"])
+def _save_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:
+    current = SettingsInForce()
+    changed = copy.deepcopy(current.settings)
     for edit in edits:
-        apply_edit(wanted, edit)
-    ports = {port["name"] for port in call("ports")["ports"]}
-    for virtual_ip in wanted["virtual_ips"]:
+        apply_edit(changed, edit)
+    ports = list_port_names()
+    for virtual_ip in changed["virtual_ips"]:
         virtual_ip["port"] = parsing.port(virtual_ip["port"], ports)
-    save(held, wanted, as_json, **how)
+    return current.save(changed, **flags)
 
 
-def _saved_by(revision: Json) -> str:
+def _describe_author(revision: api.RevisionSummary | api.CurrentSettings) -> str:
     return f"saved{' by ' + revision['user'] if revision.get('user') else ''} on {revision['author']}"
 
 
-def _print_settings(held: Json) -> None:
-    if not held["formed"]:
-        return echo("This gateway is not in a cluster.")
-    for label, text in differences.lines(held["settings"]).items():
+def _print_settings(current: api.CurrentSettings) -> None:
+    if not current["formed"] or current["settings"] is None:
+        echo("This gateway is not in a cluster.")
+        return
+    for label, text in differences.lines(current["settings"]).items():
         echo(f"{label + ':':32} {text}")
-    echo(f"Revision {held['revision']}, {_saved_by(held)}.")
-    print_unconfirmed(held.get("unconfirmed"))
-    if held["conflict"] is not None:
-        mine, theirs = differences.sides(held)
+    echo(f"Revision {current['revision']}, {_describe_author(current)}.")
+    print_unconfirmed(current.get("unconfirmed"))
+    if current["conflict"] is not None:
+        mine, theirs = differences.sides(current)
         echo("Both gateways were changed while they could not reach each other. They differ in:")
-        for label, here, there in differences.differences(mine["settings"], theirs["settings"]):
-            echo(f"  {label}: {here} here, {there} there")
+        for label, own_value, peer_value in differences.differences(mine["settings"], theirs["settings"]):
+            echo(f"  {label}: {own_value} here, {peer_value} there")
         echo(
             "Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
             "`--keep theirs`."
         )
-    return None
 
 
-def apply_edit(wanted: Json, edit: str) -> None:
+def apply_edit(settings: SettingsJson, edit: str) -> None:
     """Change settings, given in dict form, as ``KEY=VALUE`` says.
 
     :raises ChecksFailed: the key does not exist, or the value does not fit it.
@@ -240,18 +188,18 @@ def apply_edit(wanted: Json, edit: str) -> None:
         if not equals:
             raise ValueError("Write KEY=VALUE.")
         if key in parsing.UNITS:
-            wanted["advanced"][key] = parsing.parse_time(value, parsing.UNITS[key])
+            settings["advanced"] |= read(AdvancedJson, {key: parsing.parse_time(value, parsing.UNITS[key])})
         elif key == "stale_wait_s":
-            wanted["advanced"][key] = parsing.stale_wait(value)
+            settings["advanced"]["stale_wait_s"] = parsing.stale_wait(value)
         elif key == "preferred":
-            wanted["advanced"][key] = "" if value == "none" else _node_id(wanted, value)
+            settings["advanced"]["preferred"] = "" if value == "none" else _find_node_id(settings, value)
         elif key == "references":
-            wanted["advanced"][key] = fields.references(value)
+            settings["advanced"]["references"] = fields.references(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
-            kept = wanted["virtual_ips"]
-            kept[int(part) - 1 : int(part)] = [fields.virtual_ip(value)] if value else []
-        elif group in ("sync", "backup", "service"):
-            _set_end(wanted, group, part, value)
+            virtual_ips = settings["virtual_ips"]
+            virtual_ips[int(part) - 1 : int(part)] = [fields.virtual_ip(value)] if value else []
+        elif group in get_args(LinkKind):
+            _set_link_end(settings, read(LinkKind, group), part, value)
         else:
             raise ValueError("There is no such setting.")
     except ValueError as error:
@@ -260,18 +208,18 @@ def apply_edit(wanted: Json, edit: str) -> None:
         ) from None
 
 
-def _node_id(wanted: Json, name: str) -> str:
-    node_id: str | None = next((node["node_id"] for node in wanted["nodes"] if node["name"] == name), None)
+def _find_node_id(settings: SettingsJson, name: str) -> str:
+    node_id = next((node["node_id"] for node in settings["nodes"] if node["name"] == name), None)
     if node_id is None:
         raise ValueError(f"No gateway is called {name}.")
     return node_id
 
 
-def _set_end(wanted: Json, kind: str, name: str, value: str) -> None:
-    node_id = _node_id(wanted, name)
-    link: Json = next((link for link in wanted["links"] if link["kind"] == kind), {"kind": kind, "ends": {}})
+def _set_link_end(settings: SettingsJson, kind: LinkKind, name: str, value: str) -> None:
+    node_id = _find_node_id(settings, name)
+    link = next((link for link in settings["links"] if link["kind"] == kind), LinkJson(kind=kind, ends={}))
     link["ends"].pop(node_id, None)
     if value:
         link["ends"][node_id] = fields.end(value)
-    others = [link for link in wanted["links"] if link["kind"] != kind]
-    wanted["links"] = [*others, link] if link["ends"] else others
+    others = [link for link in settings["links"] if link["kind"] != kind]
+    settings["links"] = [*others, link] if link["ends"] else others

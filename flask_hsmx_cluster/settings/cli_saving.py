@@ -1,99 +1,153 @@
-"""Saves settings from the command line."""
+"""What the commands that change settings share: they read, check, save, and print the result."""
 
 from __future__ import annotations
 
 import sys
-from typing import Any
+from collections.abc import Callable
+from functools import partial
+from typing import TypedDict, Unpack
 
-from ..cli.base import call
-from ..core.cli.base import echo, print_finding, print_json
-from ..errors import ChecksFailed, Finding, RequestRefused
-from ..text import status as words
+from ..core.cli.base import Output, echo, print_finding, send
+from ..core.health.status import UnconfirmedRevision
+from ..core.health.text import describe_unprobed
+from ..core.node.api import GetStatus, ListPorts
+from ..core.settings.json_form import SettingsJson
+from ..core.web.state import state
+from ..errors import ChecksFailed, RequestRefused
 from ..values import Json
-from . import model as settings
-from . import rules
+from . import api, fields, model, rules
 from .warnings import virtual_mac_warnings
 
 #: Read limit for a password, characters; longer than any valid one.
-LONGEST_PASSWORD = 4096
+MAX_PASSWORD_LENGTH = 4096
 
 
-def in_force() -> Json:
-    """Return the agent's answer to ``settings``.
+class SaveFlags(TypedDict, total=False):
+    """The arguments of :class:`.api.SaveOptions` that were given: an older agent knows neither."""
+
+    confirm_within_s: int
+    dry_run: bool
+
+
+def save_flags(confirm_within: int | None, dry_run: bool = False) -> SaveFlags:
+    flags = SaveFlags()
+    if confirm_within:
+        flags["confirm_within_s"] = confirm_within
+    if dry_run:
+        flags["dry_run"] = True
+    return flags
+
+
+class SettingsInForce:
+    """The cluster's settings as the agent has them now, on which a change is based.
 
     :raises RequestRefused: this gateway is not in a cluster.
     """
-    held = call("settings")
-    if not held["formed"]:
-        raise RequestRefused("This gateway is not in a cluster.", "Create a cluster, or join one.")
-    return held
+
+    def __init__(self) -> None:
+        self.reply = send(api.GetSettings())
+        if not self.reply["formed"] or self.reply["settings"] is None:
+            raise RequestRefused("This gateway is not in a cluster.", "Create a cluster, or join one.")
+        self.settings = self.reply["settings"]
+        self.node_id = self.reply["node_id"]
+
+    def propose(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> api.SaveResult:
+        """Check changed settings, and have the agent save them."""
+        require_valid(changed, self.node_id)
+        for warning in virtual_mac_warnings(self.settings, changed, state().call):
+            print_finding(warning, err=True)
+        return send(api.SaveSettings(settings=changed, base_revision=self.reply["revision"], **flags))
+
+    def save(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> Output:
+        """Propose changed settings, as the last step of a command."""
+        return Output(self.propose(changed, **flags), partial(print_saved, changed))
 
 
-def read_password() -> str:
-    """Return the first line of the input.
+def require_valid(settings: SettingsJson, node_id: str) -> None:
+    """Raise if the settings are invalid; the agent checks them again."""
+    findings = rules.check(model.from_dict(settings), {node_id: send(ListPorts())["ports"]})
+    if any(finding.blocking for finding in findings):
+        raise ChecksFailed(findings)
 
-    :raises RequestRefused: it is not UTF-8.
+
+def list_port_names() -> set[str]:
+    return {port["name"] for port in send(ListPorts())["ports"]}
+
+
+def save_change(change: Callable[[SettingsJson], SettingsJson], confirm_within: int | None = None) -> Output:
+    """Apply a change to the current settings, and save the result."""
+    current = SettingsInForce()
+    return current.save(change(current.settings), **save_flags(confirm_within))
+
+
+def save_entry(
+    entries: fields.NamedEntries,
+    options: Json,
+    defaults: Json | None = None,
+    normalise: Callable[[Json, SettingsJson], Json] = lambda entry, _settings: entry,
+) -> Output:
+    """Save a command's options as a new entry with ``defaults``, or else into the existing entry.
+
+    :param normalise: takes the typed entry and the settings in force, and returns the entry to store.
     """
+    given = {key: value for key, value in options.items() if value is not None}
+    if given.pop("password_stdin"):  # first: the settings may change while this waits
+        given["password"] = _read_password()
+    current = SettingsInForce()
+    flags = save_flags(given.pop("confirm_within", None))
+    entry = normalise((defaults or entries.named(current.settings, given["name"])) | given, current.settings)
+    return current.save(entries.saved(current.settings, entry, new=defaults is not None), **flags)
+
+
+def _read_password() -> str:
     try:
-        return sys.stdin.readline(LONGEST_PASSWORD).rstrip("\r\n").removeprefix("\ufeff")
+        return sys.stdin.readline(MAX_PASSWORD_LENGTH).rstrip("\r\n").removeprefix("\ufeff")
     except UnicodeDecodeError:
         raise RequestRefused("The password is not in UTF-8.", "Write it with another encoding.") from None
 
 
-def save(held: Json, wanted: Json, as_json: bool, **how: Any) -> None:
-    """Check settings in dict form, propose them to the agent, and print the result.
+def list_entries(
+    entries: fields.NamedEntries, json_key: str, format_entry: Callable[[Json, Json | None], str], if_empty: str
+) -> Output:
+    """List the entries. ``format_entry`` takes an entry and its state on this gateway."""
+    rows = entries.rows(SettingsInForce().settings)
+    states = entries.by_name(send(GetStatus()))
 
-    :param held: the agent's answer to ``settings``, on which they are based.
-    :param how: further arguments of the verb ``propose``.
-    """
-    print_saved(propose(held, wanted, **how), len(wanted["nodes"]) > 1, as_json)
+    def print_entries(_reply: object) -> None:
+        for line in [format_entry(row, states.get(row["name"])) for row in rows] or [if_empty]:
+            echo(line)
+
+    return Output({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]}, print_entries)
 
 
-def print_saved(answer: Json, paired: bool, as_json: bool) -> None:
+def print_saved(settings: SettingsJson, result: api.SaveResult) -> None:
     """Print the result of saving settings, or of a dry run."""
-    if as_json:
-        return print_json(answer)
-    if answer.get("dry_run"):
-        print_differences(answer)
-        for old, new in answer["moves"].items():
+    if result.get("dry_run"):
+        print_differences(result)
+        for old, new in result["moves"].items():
             echo(f"{old} would stop answering. Use {new} instead.")
-        return echo("Nothing was saved." if answer["differences"] else "Nothing would change.")
-    echo(f"Saved as revision {answer['revision']}.")
-    if not answer["delivered"] and paired:
+        echo("Nothing was saved." if result["differences"] else "Nothing would change.")
+        return
+    echo(f"Saved as revision {result['revision']}.")
+    if not result["delivered"] and len(settings["nodes"]) > 1:
         echo("The other gateway is not reachable. It gets the settings automatically when it is back.")
-    print_unconfirmed(answer.get("unconfirmed"))
-    if answer["unprobed"]:
-        echo(words.unprobed(answer["unprobed"]))
-    return None
+    print_unconfirmed(result.get("unconfirmed"))
+    if result["unprobed"]:
+        echo(describe_unprobed(result["unprobed"]))
 
 
-def print_differences(found: Json) -> None:
-    for line in found["differences"]:
-        echo(f"  {line['label']}: {line['before']} -> {line['after']}")
-    if found["more_differences"]:
-        echo(f"  More changes: {found['more_differences']}")
+def print_differences(changes: api.DifferenceList | api.SaveResult) -> None:
+    for difference in changes["differences"]:
+        echo(f"  {difference['label']}: {difference['before']} -> {difference['after']}")
+    if changes["more_differences"]:
+        echo(f"  More changes: {changes['more_differences']}")
 
 
-def print_unconfirmed(waiting: Json | None) -> None:
-    if waiting:
+def print_unconfirmed(trial: UnconfirmedRevision | None) -> None:
+    if trial:
         echo(
-            f"The former settings return in {waiting['left_s']:.0f} s unless you run, on either gateway: "
+            f"The former settings return in {trial['left_s']:.0f} s unless you run, on either gateway: "
             "flask cluster settings confirm"
         )
-        if not waiting["on_both"]:
+        if not trial["on_both"]:
             echo("Only this gateway can undo the change: the other gateway is unreachable or runs an older version.")
-
-
-def propose(held: Json, wanted: Json, **how: Any) -> Json:
-    """Check settings in dict form, propose them to the agent, and return its answer."""
-    checked(wanted, held["node_id"])
-    for warning in virtual_mac_warnings(held["settings"], wanted, call):
-        print_finding(Finding(**warning), err=True)
-    return call("propose", settings=wanted, base_revision=held["revision"], **how)
-
-
-def checked(wanted: Json, node_id: str) -> None:
-    """Raise if the settings are invalid; the agent checks them again."""
-    findings = rules.check(settings.from_dict(wanted), {node_id: call("ports")["ports"]})
-    if any(finding.blocking for finding in findings):
-        raise ChecksFailed(findings)

@@ -5,14 +5,11 @@ from __future__ import annotations
 import logging
 import os
 import stat
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..agent.config import AgentConfig
-from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..errors import ConfigError, cause_of
-from ..installation import unit
 from ..linux import file_io
 from ..values import JsonConfig
 
@@ -43,15 +40,6 @@ class AppConfig(JsonConfig):
             file_io.write(state_dir / name, self.to_json())
         except OSError as error:
             log.warning("%s cannot be written: %s. The next start needs the app.", state_dir / name, cause_of(error))
-
-
-def find_state_dir() -> Path:
-    """Return the state directory without asking the app: from the environment, from the unit, or the default."""
-    if named := os.environ.get(ConfigVars.STATE_DIR):
-        return Path(named)
-    with suppress(OSError):
-        return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
-    return Path(DEFAULT_STATE_DIR)
 
 
 def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:

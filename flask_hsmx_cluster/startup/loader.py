@@ -11,10 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NoReturn
 
+from ..core.health.status import Status
 from ..errors import ConfigError
 from ..linux import file_io
 from ..linux.clock import boot_time_s
-from ..values import Json, JsonConfig
+from ..values import JsonConfig
 from .config import AppConfig
 
 #: Environment variables that name inherited descriptors: of the agent's :class:`Launch`, and of a loader's report.
@@ -31,7 +32,7 @@ LOADING = "the app is loading"
 RESTARTING = "the agent restarts with the app's configuration"
 
 
-def awaits_app(status: Json) -> bool:
+def awaits_app(status: Status) -> bool:
     """Return whether the agent with this status may be about to restart with the configuration of a slow app."""
     return any(
         job["name"] == JOB and (job["took_ms"] is None or job["result"] in (LOADING, RESTARTING))

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
+from ..core.health.snapshot import Summary
 from ..errors import ClusterError, PeerUnavailable, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
-from ..values import Json
 from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 
@@ -31,7 +31,7 @@ class StartupManager(Manager):
 
     :param running: the configuration that this agent has.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
-    :param situation: returns this gateway and its peer, as the status has them.
+    :param get_summary: returns this gateway and its peer, as the status has them.
     :param clock: boot time, s.
     """
 
@@ -40,13 +40,13 @@ class StartupManager(Manager):
         launch: Launch,
         running: AppConfig,
         restart: Callable[[], object],
-        situation: Callable[[], Json],
+        get_summary: Callable[[], Summary],
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
         self._launch = launch
         self._running = running
         self._restart = restart
-        self._situation = situation
+        self._get_summary = get_summary
         self._clock = clock
         self._failure = launch.failure
         self._loader = launch.loader
@@ -90,7 +90,7 @@ class StartupManager(Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         if self._loaded is None:
-            yield _not_loaded(self._failure)
+            yield _not_loaded_alarm(self._failure)
         elif (refusal := self._restart_refusal) is not None:
             yield Alarm(
                 "app_changed",
@@ -104,8 +104,8 @@ class StartupManager(Manager):
     def _restart_once(self) -> None:
         if self._restarting:
             return
-        situation = self._situation()
-        if situation["node"]["role"] == "active" and (situation["peer"] or {}).get("role") == "unknown":
+        summary = self._get_summary()
+        if summary["node"]["role"] == "active" and summary["peer"] and summary["peer"]["role"] == "unknown":
             # The addresses would last only one ordinary lease.
             raise PeerUnavailable(Sentence("The other gateway is unreachable."))
         self._restart()
@@ -142,7 +142,7 @@ class StartupManager(Manager):
         self._failure = None if self._killed else report.failure
 
 
-def _not_loaded(failure: Failure | None) -> Alarm:
+def _not_loaded_alarm(failure: Failure | None) -> Alarm:
     """Return the alarm for a failure; with None, for an app that is slow or hangs."""
     if failure is None:
         return Alarm(

@@ -24,8 +24,10 @@ from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from ..core.node.api import GetStatus
 from ..errors import ClusterError, NotActive
 from ..extension import state
+from ..replication.host_app import host_database
 from ..replication.migration.config import PAUSED_MESSAGE
 from ..signals import write_refused
 from ..translate import gettext as _
@@ -63,7 +65,7 @@ def refused_write(error: BaseException) -> Response | None:
     if request.is_json or wants_json() or _is_resource():
         answer = json_error(refused)
     else:
-        answer = make_response(_page(refused), http_status(refused))
+        answer = make_response(_render_refusal(refused), http_status(refused))
     answer.headers["Cache-Control"] = "no-store"
     return answer
 
@@ -79,13 +81,15 @@ def register(app: Flask) -> None:
         answer = refused_write(error)
         if answer is not None:
             return answer
-        handler = next((handler for _kind, handler in _handlers(app, None, type(error)) if handler is not handle), None)
+        handler = next(
+            (handler for _kind, handler in _find_handlers(app, None, type(error)) if handler is not handle), None
+        )
         if handler is None:
             raise error
         return app.ensure_sync(handler)(error)
 
-    for kind in _kinds():
-        if kind not in dict(_handlers(app, None, kind)):
+    for kind in _database_error_types():
+        if kind not in dict(_find_handlers(app, None, kind)):
             app.register_error_handler(kind, handle)
     request_started.connect(_watch_response, app)
     got_request_exception.connect(_note_unhandled, app)
@@ -95,7 +99,7 @@ def register(app: Flask) -> None:
         app.wsgi_app = _PropagatedRefusals(app)  # type: ignore[method-assign]
 
 
-def _handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
+def _find_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
     """Return the app's or a blueprint's handlers of an error class, the most specific first."""
     registered = app.error_handler_spec.get(blueprint, {}).get(None, {})
     return [(base, registered[base]) for base in kind.__mro__ if base in registered]
@@ -120,7 +124,7 @@ def _note_if_caught(context: ExceptionContext) -> None:
 
 
 def _blueprint_catches_all(error: Exception) -> bool:
-    kinds = (kind for name in request.blueprints for kind, _handler in _handlers(current_app, name, type(error)))
+    kinds = (kind for name in request.blueprints for kind, _handler in _find_handlers(current_app, name, type(error)))
     return next(kinds, None) is Exception
 
 
@@ -162,7 +166,7 @@ def _is_resource() -> bool:
     return hasattr(getattr(view, "view_class", None), "representations")
 
 
-def _kinds() -> Iterator[type[Exception]]:
+def _database_error_types() -> Iterator[type[Exception]]:
     yield DBAPIError
     try:
         from psycopg.errors import ReadOnlySqlTransaction
@@ -172,7 +176,7 @@ def _kinds() -> Iterator[type[Exception]]:
 
 
 def _roll_back() -> None:
-    session = getattr(state().database, "session", None)
+    session = getattr(host_database().db, "session", None)
     if session is None:
         return
     try:
@@ -183,10 +187,10 @@ def _roll_back() -> None:
 
 def _not_active_error() -> NotActive:
     try:
-        status = state().call("status")
+        status = state().send(GetStatus())
     except ClusterError:
-        status = {"node": {"role": "unknown"}, "virtual_ips": []}
-    if status["node"]["role"] == "active":
+        status = None
+    if status and status["node"]["role"] == "active":
         return NotActive(
             _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
             _("Wait a few seconds, then try again."),
@@ -194,17 +198,17 @@ def _not_active_error() -> NotActive:
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
         _("Open the active gateway and try again there."),
-        [_url(vip["address"]) for vip in status["virtual_ips"]],
+        [_url_of(vip["address"]) for vip in status["virtual_ips"]] if status else [],
     )
 
 
-def _url(address: str) -> str:
+def _url_of(address: str) -> str:
     ip = ip_interface(address).ip
     return f"http://[{ip}]/" if ip.version == 6 else f"http://{ip}/"
 
 
-def _page(refused: NotActive) -> str:
-    context = {"error": refused, "_": _, "stylesheet": _stylesheet()}
+def _render_refusal(refused: NotActive) -> str:
+    context = {"error": refused, "_": _, "stylesheet": _stylesheet_url()}
     layout = state().config.base_template
     try:
         return render_page("not_active", hsmx_base=layout, **context)
@@ -213,7 +217,7 @@ def _page(refused: NotActive) -> str:
         return render_page("not_active", hsmx_base="hsmx_cluster/base.html", **context)
 
 
-def _stylesheet() -> str:
+def _stylesheet_url() -> str:
     """Return the URL of our style sheet, wherever the host has put the blueprint; empty if nowhere."""
     for endpoint, view in current_app.view_functions.items():
         if getattr(view, "hsmx_relay", None) == "peer":

@@ -8,19 +8,23 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Callable
 from typing import Any
 
 from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
 from flask.blueprints import BlueprintSetupState
 
+from ..core.node.api import RelayedMessage, RelayPeerMessage
 from ..core.rpc.client import MAX_MESSAGE
+from ..core.rpc.request import ControlRequest
+from ..core.web.state import state
 from ..errors import ClusterError
-from ..extension import state
+from ..peer.api import RelayPairingMessage
 from . import host_compatibility
 from .access import is_relay, relay
 from .page import http_status
 
-_TYPE = "application/octet-stream"
+_CONTENT_TYPE = "application/octet-stream"
 #: The key of the WSGI environment that says that the view has run.
 _RELAYED = "hsmx_cluster.relayed"
 #: With these statuses the host refuses the sender, not the name. That decision stands.
@@ -31,10 +35,10 @@ def register(blueprint: Blueprint) -> None:
     """Add the endpoints."""
     blueprint.add_url_rule("/pair", view_func=pair, methods=["POST"])
     blueprint.add_url_rule("/peer", view_func=peer, methods=["POST"])
-    blueprint.record_once(_connect)
+    blueprint.record_once(_connect_signal)
 
 
-def _connect(setup: BlueprintSetupState) -> None:
+def _connect_signal(setup: BlueprintSetupState) -> None:
     request_started.connect(_admit_peer, setup.app)
 
 
@@ -66,34 +70,34 @@ def _relay_if_turned_away(response: Any) -> Any:
 @relay("pair")
 def pair() -> Response:
     """Relay a step of the pairing exchange."""
-    return _relayed("pair", {})
+    return _relay_body(lambda message: RelayPairingMessage(message=message))
 
 
 @relay("peer")
 def peer() -> Response:
     """Relay a sealed message of the other gateway, and say from where it came."""
-    return _relayed("peer", {"address": request.remote_addr or ""})
+    return _relay_body(lambda message: RelayPeerMessage(message=message, address=request.remote_addr or ""))
 
 
-def _relayed(verb: str, arguments: dict[str, str]) -> Response:
+def _relay_body(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
-    if request.mimetype != _TYPE:
-        return _empty(415)
+    if request.mimetype != _CONTENT_TYPE:
+        return _empty_response(415)
     if (request.content_length or 0) > MAX_MESSAGE:
-        return _empty(413)
+        return _empty_response(413)
     message = host_compatibility.complete_body()
     if not message:
-        return _empty(400)
+        return _empty_response(400)
     if len(message) > MAX_MESSAGE:
-        return _empty(413)
+        return _empty_response(413)
     try:
-        answer = state().call(verb, message=base64.b64encode(message).decode(), **arguments)["message"]
-        return Response(base64.b64decode(answer, validate=True), mimetype=_TYPE)
+        reply = state().send(make_request(base64.b64encode(message).decode()))
+        return Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
     except ClusterError as error:
-        return _empty(http_status(error))
+        return _empty_response(http_status(error))
     except (KeyError, TypeError, binascii.Error):
-        return _empty(502)
+        return _empty_response(502)
 
 
-def _empty(code: int) -> Response:
-    return Response(b"", code, mimetype=_TYPE)
+def _empty_response(code: int) -> Response:
+    return Response(b"", code, mimetype=_CONTENT_TYPE)

@@ -17,7 +17,7 @@ from flask.sessions import SecureCookieSessionInterface, SessionInterface, Sessi
 from sqlalchemy.exc import SQLAlchemyError
 from werkzeug.local import LocalProxy
 
-from ..extension import state
+from ..replication.host_app import host_database
 from ..replication.may_write import may_write
 from .read_only import is_refusal
 
@@ -30,12 +30,12 @@ COOKIE_SUFFIX = "_hsmx_pending"
 MAX_AGE_S = 3600
 #: Browsers drop a cookie of more than 4096 bytes, its name included.
 MAX_COOKIE_BYTES = 3900
-#: The key of the WSGI environment for :class:`_Opened`.
-_OPENED = "hsmx_cluster.session"
+#: The key of the WSGI environment for :class:`_SessionOrigin`.
+_ORIGIN_KEY = "hsmx_cluster.session"
 
 
 @dataclass(frozen=True)
-class _Opened:
+class _SessionOrigin:
     """How a request's session was opened, if the host's interface did not do it alone.
 
     :param pending_since: when its oldest pending change was made, s since the epoch; None if it has none.
@@ -48,10 +48,10 @@ class _Opened:
 
 def register(app: Flask) -> None:
     """Wrap the app's session interface before a request uses it. The host may set it after ``init_app``."""
-    appcontext_pushed.connect(_wrap, app)
+    appcontext_pushed.connect(_wrap_session_interface, app)
 
 
-def _wrap(app: Flask, **_extra: Any) -> None:
+def _wrap_session_interface(app: Flask, **_extra: Any) -> None:
     interface = app.session_interface
     if not isinstance(interface, (SecureCookieSessionInterface, _PendingChanges)):
         app.session_interface = _PendingChanges(lambda: interface)  # type: ignore[assignment]
@@ -78,18 +78,18 @@ class _PendingChanges(LocalProxy[SessionInterface]):
             pending = None
             session = host.open_session(app, _without_cookies(app, request))
         if ended:
-            request.environ[_OPENED] = _Opened(ended=True)
+            request.environ[_ORIGIN_KEY] = _SessionOrigin(ended=True)
         elif pending is not None and session is not None:
             since, changed, removed = pending
             session.update(changed)
             for key in removed:
                 session.pop(key, None)
-            request.environ[_OPENED] = _Opened(since)
+            request.environ[_ORIGIN_KEY] = _SessionOrigin(since)
         return session
 
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
         host = self._get_current_object()
-        opened: _Opened | None = request.environ.get(_OPENED)
+        opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)
         if opened is not None and opened.ended:
             response.delete_cookie(host.get_cookie_name(app), **_cookie_options(app, host))
         if self._refused and not _is_writable() and _defer(app, host, session, response):
@@ -112,7 +112,7 @@ class _PendingChanges(LocalProxy[SessionInterface]):
 
 def _defer(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:
     """Put the session's differences from the stored one into the cookie; return False if they do not fit."""
-    opened: _Opened = request.environ.get(_OPENED, _Opened())
+    opened: _SessionOrigin = request.environ.get(_ORIGIN_KEY, _SessionOrigin())
     if session.accessed:
         response.vary.add("Cookie")
     if not session.modified and not opened.ended:
@@ -184,7 +184,7 @@ def _without_cookies(app: Flask, request: Request) -> Request:
 
 def _is_writable() -> bool:
     """Return False if the database says that it refuses shared writes."""
-    database = state().database
+    database = host_database().db
     try:
         return database is None or may_write(database.engine)
     except (SQLAlchemyError, KeyError):  # KeyError: Flask-SQLAlchemy has no default bind
@@ -192,5 +192,5 @@ def _is_writable() -> bool:
 
 
 def _roll_back() -> None:
-    if (session := getattr(state().database, "session", None)) is not None:
+    if (session := getattr(host_database().db, "session", None)) is not None:
         session.rollback()

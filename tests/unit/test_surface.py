@@ -45,6 +45,8 @@ def is_kept(name: str, before: str, now: str | None) -> bool:
         return set(now.split(", ")) <= {*before.split(", "), ""}
     if now is not None and name in PROSE:
         return re.split("['\"]", now)[0] == re.split("['\"]", before)[0]  # an argument keeps its position
+    if now is not None and name.startswith("REST ") and before == "any":
+        return True  # a schema may become more specific
     before = WHY.sub("why", before)
     now = now and WHY.sub("why", now)
     return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")

@@ -13,8 +13,10 @@ from flask import Flask
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 
+from flask_hsmx_cluster import values
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.rpc.request import Argument
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.firewall.manager import _named as named_peers
 from flask_hsmx_cluster.web import api
@@ -101,6 +103,14 @@ def test_only_who_may_view_gets_it(make_app: Any, agent: FakeAgent) -> None:
     assert asked == ["view"]
 
 
+def fits(argument: Argument, value: object) -> bool:
+    try:
+        values.read(argument.hint, value)
+    except ValueError:
+        return False
+    return True
+
+
 @pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
 def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None:
     """The web app takes nothing that the agent refuses by its form, as far as types and whether it must be there."""
@@ -115,7 +125,7 @@ def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None
         lowest = schema.get("minimum")
         highest = schema.get("maximum")
         longest = schema.get("maxLength")
-        for value, fits in (
+        for value, is_valid in (
             (lowest, True),
             (highest, True),
             (lowest is not None and lowest - 1, False),
@@ -128,9 +138,9 @@ def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None
                 and isinstance(value, int) == (lowest is not None)
                 and (longest is not None or not isinstance(value, str))
             ):
-                assert table[name].fits(value) is fits, (name, value)
+                assert fits(table[name], value) is is_valid, (name, value)
         for value in schema.get("enum", ()):
-            assert table[name].fits(value), (name, value)
+            assert fits(table[name], value), (name, value)
 
 
 def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, document: Json) -> None:

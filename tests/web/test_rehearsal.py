@@ -141,7 +141,7 @@ def test_rest(pair, client):
 
 
 def test_command_line(pair, run, monkeypatch):
-    monkeypatch.setattr(cli, "POLL_S", 0.05)
+    monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.05)
     assert "Rehearsal 1 passed" in run("rehearsal", "begin").output
     pair.finish()
     pair.mute.add("B")

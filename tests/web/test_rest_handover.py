@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.verbs import VERBS
-from flask_hsmx_cluster.web import handover, reached_address, rest_handover
+from flask_hsmx_cluster.status import rest as status_rest
+from flask_hsmx_cluster.web import handover, reached_address
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, cluster_settings, proof, unready
@@ -23,7 +24,7 @@ VIRTUAL_IP = "10.0.0.100"
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handover, "HEAD_START_S", 0)
-    monkeypatch.setattr(rest_handover, "READY_POLL_INTERVAL_S", 0)
+    monkeypatch.setattr(status_rest, "READY_POLL_INTERVAL_S", 0)
 
 
 def changes(agent: FakeAgent) -> list[str]:
@@ -90,7 +91,7 @@ def test_a_failover_without_a_peer_is_refused(client: Any, agent: FakeAgent) -> 
 def test_an_unready_pair_fails_over_only_by_force(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 0)
+    monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 0)
     formed.readiness = unready(proof("data", "Data", "failed", "The data is behind."))
     assert send(client, formed, "failover", {}) == 409
     assert changes(formed) == []
@@ -98,7 +99,7 @@ def test_an_unready_pair_fails_over_only_by_force(
 
 
 def test_a_failover_waits_for_the_proofs(client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 120)
+    monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 120)
     ready = formed.verb_status()
     statuses = [{**ready, "readiness": unready(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
     monkeypatch.setattr(formed, "verb_status", lambda: statuses.pop() if statuses else ready)

@@ -144,7 +144,7 @@ def test_the_agent_does_not_start_from_a_file_that_others_may_write(tmp_path: Pa
 def test_a_cause_has_no_password_and_no_values(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MAIL_PASSWORD", "from-the-environment")
     error = OperationalError("SELECT %s", ("a value",), Exception(f"{URL} and from-the-environment fail\nline 2"))
-    assert host_app.describe(error).cause == (
+    assert host_app.describe_failure(error).cause == (
         "OperationalError: postgresql+psycopg://[redacted]@/hsmx and [redacted] fail"
     )
 

@@ -11,7 +11,8 @@ import pytest
 
 from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.installation import unit
-from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, find_state_dir, read_saved, take_next
+from flask_hsmx_cluster.installation.host_app import find_state_dir
+from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, read_saved, take_next
 
 STRANGER = 54321
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
