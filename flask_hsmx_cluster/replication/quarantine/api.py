@@ -2,42 +2,219 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
 from ...core.rpc.schema import Description
-from ...values import NOT_EMPTY, Json, between, matches, max_length, one_of
-from .filter import ROW_STATES, VALUES
+from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
+from ..api import Comparison
+from .filter import MAX_IDS, BatchId, Filter, Name, Number, StateName, ValueField
 
 #: Most rows in one reply.
 MAX_ROWS = 200
 
+Action = Literal["reapply", "discard", "restore", "delete"]
+Operation = Literal["insert", "update", "delete", "truncate"]
+#: Values by column, as text. A column that a change left as it was may be missing.
+Values = dict[str, str | None]
+
 ChangeId = Annotated[int, between(1, 2**62)]
-ChangeIds = Annotated[list[ChangeId], NOT_EMPTY, max_length(1000)]
+ChangeIds = Annotated[list[ChangeId], NOT_EMPTY, max_length(MAX_IDS)]
 NodeId = Annotated[str, max_length(32), Description("A gateway's id; empty: this one.")]
-TableName = Annotated[str, max_length(200), Description("schema.table; empty: all.")]
-BatchId = Annotated[
-    str, matches("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$"), Description("Of one resync; empty: all.")
-]
-StateName = Annotated[str, one_of("", *ROW_STATES)]
+TableName = Annotated[Name, Description("schema.table; empty: all.")]
+ResyncId = Annotated[BatchId, Description("Of one resync; empty: all.")]
 OptionalId = Annotated[int, between(0, 2**59)]
 RowId = Annotated[OptionalId, Description("A change's id: the changes of the same row; 0: all.")]
 RowLimit = Annotated[int, between(1, MAX_ROWS)]
 
 
+# -- replies. They may come from the peer, and a newer peer's additional keys are passed on ----------------------
+
+
+@named("Row")
+@keeps_unknown_keys
+class Change(TypedDict):
+    """One quarantined change of one row.
+
+    ``shortened`` says that values were truncated. ``transaction_changes`` is the size of its transaction. In a grouped
+    list, ``row_changes`` counts the changes of its row, and ``table_rows`` the changed rows of its table.
+    """
+
+    id: int
+    text: str
+    schema_name: str
+    table_name: str
+    key: Values | None
+    old_row: Values | None
+    new_row: Values | None
+    operation: Operation
+    committed_at: str
+    kept_at: str
+    state: str
+    note: str
+    shortened: bool
+    source_node: str
+    term: int
+    end_lsn: str
+    batch: str
+    label: NotRequired[str]
+    transaction_changes: NotRequired[int]
+    row_changes: NotRequired[int]
+    table_rows: NotRequired[int]
+
+
+@keeps_unknown_keys
+class ChangeList(TypedDict):
+    """``after`` is the argument that fetches the next page; None on the last page."""
+
+    rows: list[Change]
+    after: int | None
+
+
+class TableCount(TypedDict):
+    table: str
+    rows: int
+
+
+class ResyncCount(TypedDict):
+    batch: str
+    kept_at: str
+    rows: int
+
+
+class ChangeCounts(TypedDict):
+    """``total`` changes match the filter. An action on them takes ``affected``, because it takes whole transactions."""
+
+    total: int
+    waiting: int
+    newest: int
+    tables: list[TableCount]
+    batches: list[ResyncCount]
+    affected: NotRequired[int]
+
+
+@named("Page")
+class ChangePage(ChangeList, ChangeCounts):
+    """A page of one gateway's quarantine. The pages of an export (``whole``) have no counts."""
+
+    node: str
+
+
+@keeps_unknown_keys
+class ValuePart(TypedDict):
+    """``length`` is that of the whole value, in characters."""
+
+    text: str
+    length: int
+
+
+@keeps_unknown_keys
+class Discarded(TypedDict):
+    discarded: int
+
+
+@keeps_unknown_keys
+class Reapplied(TypedDict):
+    """The row's ``name`` and the number of ``changes`` in its transaction. Older versions report neither."""
+
+    made: bool
+    name: NotRequired[str]
+    changes: NotRequired[int]
+
+
+@keeps_unknown_keys
+class ConflictCount(TypedDict):
+    """The conflicts of one kind. ``example`` describes that of the change with this ``id``."""
+
+    kind: str
+    rows: int
+    example: str
+    id: int
+
+
+@named("Sweep")
+@keeps_unknown_keys
+class BulkState(TypedDict):
+    """The running or last bulk action. ``chosen`` counts the ids that it was given, ``unfit`` the conflicts."""
+
+    action: str
+    table: str
+    batch: str
+    chosen: int
+    under_way: bool
+    began_at: str
+    ended_at: str
+    total: int
+    done: int
+    unfit: int
+    reasons: list[ConflictCount]
+    stopped: bool
+    error: str
+    remedy: str
+    left_s: float | None
+
+
+@keeps_unknown_keys
+class ArchivedTable(TypedDict):
+    """``table`` is the original's qualified name, ``copy`` its name in the archive. ``rows`` is an estimate."""
+
+    table: str
+    copy: str
+    rows: int
+    bytes: int
+
+
+@named("AsideSet")
+@keeps_unknown_keys
+class Archive(TypedDict):
+    """The tables that were archived together, in the schema ``name``. Only the largest are ``listed``.
+
+    ``kept_at`` is empty if the time is unknown. ``current`` marks the archive of the present or last cluster.
+    """
+
+    name: str
+    kept_at: str
+    tables: int
+    rows: int
+    bytes: int
+    current: bool
+    listed: list[ArchivedTable]
+
+
+@keeps_unknown_keys
+class ArchiveList(TypedDict):
+    sets: list[Archive]
+    database: str
+
+
+@named("Aside")
+class GatewayArchives(ArchiveList):
+    node: NotRequired[str]
+
+
+@named("Comparison")
+class ComparisonReply(Comparison):
+    """``differing_tables`` are known from all comparisons so far."""
+
+    differing_tables: NotRequired[list[str]]
+
+
+# -- requests ---------------------------------------------------------------------------------------------------
+
+
 class StartComparison(
-    ControlRequest[Json], name="verify", changes=True, timeout_s=30, rest="POST data/verify", slow=True
+    ControlRequest[ComparisonReply], name="verify", changes=True, timeout_s=30, rest="POST data/verify", slow=True
 ):
     """Start comparing both gateways' data."""
 
 
 class StartRepair(
-    ControlRequest[Json], name="repair_data", changes=True, timeout_s=30, rest="POST data/repair", slow=True
+    ControlRequest[ComparisonReply], name="repair_data", changes=True, timeout_s=30, rest="POST data/repair", slow=True
 ):
     """Start repairing the rows that differ."""
 
 
-class GetComparison(ControlRequest[Json], name="verified", timeout_s=30, rest="GET data/verify", slow=True):
+class GetComparison(ControlRequest[ComparisonReply], name="verified", timeout_s=30, rest="GET data/verify", slow=True):
     """Progress or result of the comparison."""
 
 
@@ -47,7 +224,7 @@ class OnGateway(Arguments):
 
 class ChangeFilter(OnGateway):
     table: TableName = ""
-    batch: BatchId = ""
+    batch: ResyncId = ""
     state: StateName = ""
     row: RowId = 0
     transaction: Annotated[
@@ -62,7 +239,7 @@ class ChangeQuery(ChangeFilter):
 
 class ListChanges(
     ChangeFilter,
-    ControlRequest[Json],
+    ControlRequest[ChangePage],
     name="quarantine",
     timeout_s=30,
     rest="GET data/quarantine",
@@ -72,14 +249,18 @@ class ListChanges(
 ):
     """List the changes in quarantine."""
 
-    after: Annotated[int, between(0, 2**62)] = 0
+    after: Number = 0
     limit: RowLimit = 50
     whole: bool = False
     grouped: bool = False
     ids: ChangeIds | None = None
 
+    @classmethod
+    def matching(cls, only: Filter) -> ListChanges:
+        return cls(node=only.node, **only.page_arguments())
 
-class ExportChanges(ChangeFilter, WebRequest[list[Json]], name="export", rest="GET data/quarantine/export"):
+
+class ExportChanges(ChangeFilter, WebRequest[list[Change]], name="export", rest="GET data/quarantine/export"):
     """All rows as a file."""
 
     format: Literal["json", "csv"] = "json"
@@ -87,7 +268,7 @@ class ExportChanges(ChangeFilter, WebRequest[list[Json]], name="export", rest="G
 
 class GetChange(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[Change],
     name="quarantine_row",
     timeout_s=30,
     rest="GET data/quarantine/{row_id}",
@@ -100,18 +281,18 @@ class GetChange(
     row_id: ChangeId
 
 
-class GetValue(OnGateway, ControlRequest[Json], name="quarantine_value", timeout_s=30, slow=True):
+class GetValue(OnGateway, ControlRequest[ValuePart], name="quarantine_value", timeout_s=30, slow=True):
     """A part of a long value of a quarantined change."""
 
     row_id: ChangeId
-    which: Annotated[str, one_of(*VALUES)]
-    column: Annotated[str, max_length(200)]
+    which: ValueField
+    column: Name
     offset: Annotated[int, between(0, 2**40)] = 0
 
 
 class DiscardChanges(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[Discarded],
     name="discard",
     changes=True,
     timeout_s=30,
@@ -126,7 +307,7 @@ class DiscardChanges(
 
 class ReapplyChange(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[Reapplied],
     name="reapply",
     changes=True,
     timeout_s=60,
@@ -143,7 +324,7 @@ class ReapplyChange(
 
 class StartBulkAction(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[BulkState],
     name="sweep",
     changes=True,
     timeout_s=30,
@@ -152,18 +333,18 @@ class StartBulkAction(
 ):
     """Start a bulk action on the quarantine."""
 
-    action: Literal["reapply", "discard", "restore", "delete"]
+    action: Action
     ids: ChangeIds | None = None
     upto: ChangeId | None = None
     table: TableName = ""
-    batch: BatchId = ""
+    batch: ResyncId = ""
     row: RowId = 0
     state: Annotated[StateName, Description("For delete: only applied or only discarded changes.")] = ""
 
 
 class GetBulkAction(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[BulkState],
     name="swept",
     timeout_s=30,
     rest="GET data/quarantine/sweep",
@@ -175,7 +356,7 @@ class GetBulkAction(
 
 class StopBulkAction(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[BulkState],
     name="sweep_stop",
     changes=True,
     timeout_s=30,
@@ -186,14 +367,14 @@ class StopBulkAction(
 
 
 class ListArchives(
-    OnGateway, ControlRequest[Json], name="aside", timeout_s=30, rest="GET data/aside", own_view=True, slow=True
+    OnGateway, ControlRequest[GatewayArchives], name="aside", timeout_s=30, rest="GET data/aside", own_view=True, slow=True
 ):
     """List a gateway's archived data."""
 
 
 class DeleteArchive(
     OnGateway,
-    ControlRequest[Json],
+    ControlRequest[Archive],
     name="aside_delete",
     changes=True,
     timeout_s=60,

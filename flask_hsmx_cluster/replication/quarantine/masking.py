@@ -11,7 +11,7 @@ from typing import Final
 
 from ...sentence import Sentence
 from ...values import Json
-from .filter import VALUES
+from .filter import VALUE_FIELDS
 from .label import name_of
 
 MASK: Final = "•••"
@@ -27,7 +27,7 @@ def masked(verb: str, reply: Json) -> Json:
 
 
 def _row(row: Json) -> Json:
-    values = {name: row[name] and dict.fromkeys(row[name], MASK) for name in VALUES}
+    values = {name: row[name] and dict.fromkeys(row[name], MASK) for name in VALUE_FIELDS}
     hidden = {**row, **values, "label": MASK if row["key"] else "", "shortened": False}
     name = name_of(row)
     # Version 0.1 sends no label, so the end of the name in its text is unknown.

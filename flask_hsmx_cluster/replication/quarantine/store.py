@@ -43,7 +43,7 @@ from ..pgoutput import (
 from ..row_sql import Key
 from ..scope import Scope
 from . import label
-from .filter import FOUND_BY_COMPARISON, VALUES, Filter, State
+from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State
 
 Operation = Literal["insert", "update", "delete", "truncate"]
 #: Values by column, as text; a column that a change left as it was may be missing.
@@ -477,7 +477,7 @@ def piece(own: Connection, row_id: int, which: str, column: str, offset: int, mo
 
     :param which: ``key``, ``new_row`` or ``old_row``.
     """
-    assert which in VALUES
+    assert which in VALUE_FIELDS
     value = f"{which} ->> %s"
     query = f"SELECT substr({value}, %s, %s), length({value}) FROM hsmx_cluster.quarantine WHERE id = %s"
     found = own.execute(query.encode(), (column, offset + 1, most, column, row_id)).fetchone()
@@ -493,7 +493,7 @@ def ids(own: Connection, only: Filter) -> list[int]:
 
 def _columns(longest: int) -> str:
     columns = _COLUMNS
-    for name in VALUES:
+    for name in VALUE_FIELDS:
         columns = columns.replace(name, _CUT.format(name, longest))
     return columns
 

@@ -17,7 +17,7 @@ from ...text.status import size
 from ...translate import format_time, ngettext, number
 from ...translate import gettext as _
 from ..verdict import Verdict
-from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, VALUES, Filter
+from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, VALUE_FIELDS, Filter
 from .filter import STATES as STATES  # for the templates
 from .label import name_of
 
@@ -457,7 +457,7 @@ def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
             column: _value(row["id"], which, column, piece) if value and value.endswith("…") else value
             for column, value in row[which].items()
         }
-        for which in VALUES
+        for which in VALUE_FIELDS
     }
     return {**row, **values, "shortened": False}
 

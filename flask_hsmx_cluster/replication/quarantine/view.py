@@ -15,7 +15,7 @@ from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..scope import Scope
 from . import archived_copies, store, transactions
-from .filter import VALUES, Filter, State
+from .filter import VALUE_FIELDS, Filter, State
 from .store import QuarantinedRow
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
@@ -120,7 +120,7 @@ def row_json(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[s
     :param most: bytes of JSON that its values may take.
     """
     fields = row.as_dict()
-    values = {name: fields[name] for name in VALUES}
+    values = {name: fields[name] for name in VALUE_FIELDS}
     count = sum(len(columns) for columns in (row.key, row.new_row, row.old_row) if columns)
     shortened = len(json.dumps(values)) > most
     if shortened:

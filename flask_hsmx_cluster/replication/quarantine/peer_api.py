@@ -1,0 +1,175 @@
+"""The requests between the agents about the quarantine, the archives and the comparison.
+
+A ``Peer`` request goes to the gateway that holds the data, an ``Active`` request to the active gateway. If that is this
+gateway, the same handler serves it; see :mod:`.router`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from ...core.rpc.request import Arguments, PeerRequest
+from ...values import NOT_EMPTY, max_length
+from ..api import Comparison
+from ..differences import Findings
+from .api import Action, Archive, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
+from .filter import MAX_IDS, BatchId, Ids, Name, Number, Selection, StateName, ValueField
+from .worker_api import ReapplyProgress, ReapplyResults
+
+#: Timeout of a request that involves the peer's database, s.
+TIMEOUT_S: Final = 20.0
+#: The same for a request that may be sent while one from the peer is being served, s.
+NESTED_TIMEOUT_S: Final = TIMEOUT_S / 2
+
+
+class DatabaseSummary(TypedDict):
+    """The keys of the replicator's status that the peer reads."""
+
+    verify: Comparison
+    quarantined: Number
+
+
+class DatabaseReport(DatabaseSummary):
+    """Versions before 0.3 keep no ``findings``."""
+
+    findings: NotRequired[Findings]
+
+
+class UnmarkedChanges(TypedDict):
+    ids: Ids
+
+
+class OneChange(Arguments):
+    """``seen`` is the digest of the conflict that the operator has agreed to ``overwrite``."""
+
+    row_id: Number
+    overwrite: bool = False
+    seen: Name = ""
+
+
+class ManyChanges(Arguments):
+    ids: Annotated[Ids, NOT_EMPTY]
+
+
+class BulkArguments(Arguments):
+    action: Action
+    only: Selection
+
+
+# -- the comparison ---------------------------------------------------------------------------------------------
+
+
+class PeerGetReport(PeerRequest[DatabaseReport], name="data_look", timeout_s=TIMEOUT_S):
+    """The state of the comparison, and the number of changes in quarantine."""
+
+
+class PeerStartComparison(PeerRequest[Comparison], name="data_verify", timeout_s=TIMEOUT_S):
+    """To the passive gateway."""
+
+
+class PeerStartRepair(PeerRequest[Comparison], name="data_repair", timeout_s=TIMEOUT_S):
+    """To the passive gateway."""
+
+
+# -- the quarantine ---------------------------------------------------------------------------------------------
+
+
+class PeerListChanges(PeerRequest[ChangeList], name="data_quarantine", timeout_s=TIMEOUT_S):
+    """A page of changes. Unless it is for an export, the reply also has the keys of :class:`.ChangeCounts`."""
+
+    after: Number
+    limit: Number
+    table: Name
+    state: StateName
+    batch: BatchId = ""
+    whole: bool = False
+    ids: Annotated[Sequence[Number], max_length(MAX_IDS)] = ()
+    row: Number = 0
+    transaction: Number = 0
+    grouped: bool = False
+
+
+class PeerGetChange(PeerRequest[Change], name="data_row", timeout_s=TIMEOUT_S):
+    row_id: Number
+
+
+class PeerGetValue(PeerRequest[ValuePart], name="data_value", timeout_s=TIMEOUT_S):
+    row_id: Number
+    which: ValueField
+    column: Name
+    offset: Number
+
+
+class PeerDiscardChanges(ManyChanges, PeerRequest[Discarded], name="data_discard", timeout_s=TIMEOUT_S):
+    """Mark the transactions of these changes as discarded."""
+
+
+class PeerReapplyChange(OneChange, PeerRequest[Reapplied], name="data_reapply", timeout_s=TIMEOUT_S, repeatable=False):
+    """Have the active gateway apply the transaction of a change, and mark it."""
+
+
+class PeerStartBulkAction(
+    BulkArguments, PeerRequest[BulkState], name="data_sweep", timeout_s=TIMEOUT_S, repeatable=False
+):
+    """For a selection that every version understands."""
+
+
+class PeerStartNarrowBulkAction(
+    BulkArguments, PeerRequest[BulkState], name="data_bulk", timeout_s=TIMEOUT_S, repeatable=False
+):
+    """For a selection by row or state. A version before 0.3 would ignore these, and act on more changes."""
+
+
+class PeerGetBulkAction(PeerRequest[BulkState], name="data_swept", timeout_s=TIMEOUT_S):
+    """The state of the running or last bulk action."""
+
+
+class PeerStopBulkAction(PeerRequest[BulkState], name="data_sweep_stop", timeout_s=TIMEOUT_S):
+    """Stop the bulk action after its current batch."""
+
+
+# -- reapplying the sender's changes on the active gateway ------------------------------------------------------
+
+
+class ActiveReapplyChange(
+    OneChange, PeerRequest[ReapplyProgress], name="data_apply", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """Apply the transaction of one change. The sender asks again until it has the result."""
+
+
+class ActiveReapplyChanges(
+    ManyChanges, PeerRequest[ReapplyResults], name="data_apply_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """Apply the transactions of these changes. The sender asks again until it has the results."""
+
+
+class ActiveListUnmarked(PeerRequest[UnmarkedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S):
+    """List the first changes that are in effect, but whose action ended before it marked them."""
+
+
+class ActiveEndReapply(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
+    """Forget what a finished action has left."""
+
+
+class LegacyReapplyChange(
+    OneChange, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """From or to a version before 0.3, which applies row by row and waits for the result."""
+
+
+class LegacyReapplyChanges(
+    ManyChanges, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """From or to a version before 0.3, which applies row by row and waits for the results."""
+
+
+# -- the archives -----------------------------------------------------------------------------------------------
+
+
+class PeerListArchives(PeerRequest[ArchiveList], name="data_aside", timeout_s=TIMEOUT_S):
+    """List the archives, the newest first."""
+
+
+class PeerDeleteArchive(PeerRequest[Archive], name="data_aside_delete", timeout_s=TIMEOUT_S):
+    name: Name

@@ -1,0 +1,154 @@
+"""The agents' parts of reapplying: one gateway holds the changes, and the active gateway applies them."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import Final
+
+from ...agent.cluster import Cluster
+from ...core.rpc.dispatch import UnknownRequest, handles
+from ...errors import ClusterError, RequestRefused
+from ...linux.clock import boot_time_s
+from ...peer.rpc import UnreadableReply
+from ...sentence import Sentence
+from . import peer_api, worker_api
+from .bulk import PAUSE_S, no_result_error
+from .router import Router
+from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
+
+#: How long one request waits for the replicator to apply transactions, s.
+WORKER_WAIT_S: Final = 1.0
+#: A single transaction that takes longer is left to a bulk job, s.
+REAPPLY_TIMEOUT_S = 12.0
+#: Rows that an active gateway on a version before 0.3 is asked to apply at once.
+LEGACY_BATCH_ROWS: Final = 100
+
+
+class ReapplyClient:
+    """Has the active gateway apply changes from this gateway's quarantine."""
+
+    def __init__(self, router: Router, worker: Worker) -> None:
+        self._router = router
+        self._worker = worker
+
+    def reapply_change(self, change: peer_api.OneChange) -> int | None:
+        """Apply the transaction of one change, and mark it. Return its size, or None if it is still being applied."""
+        ids = [change.row_id]
+        try:
+            if not self._await_reapplied(change):
+                return None
+        except UnknownRequest:
+            self._router.send_to_active(
+                peer_api.LegacyReapplyChange(row_id=change.row_id, overwrite=change.overwrite, seen=change.seen)
+            )
+            return self._mark_changes(ids)
+        marked = self._mark_transactions(ids)
+        self.end_reapply()
+        return marked
+
+    def reapply_changes(self, ids: list[int]) -> ReapplyResults:
+        """Apply the transactions of these changes. The caller marks them. The results may cover the first ones only."""
+        try:
+            return _checked(self._router.send_to_active(peer_api.ActiveReapplyChanges(ids=ids)), ids)
+        except UnknownRequest:
+            return self._reapply_row_by_row(ids[0])
+
+    def mark_reapplied(self) -> int:
+        """Mark what an interrupted action has applied, and return the number of changes."""
+        ids = self._router.send_to_active(peer_api.ActiveListUnmarked())["ids"]
+        return self._mark_transactions(ids) if ids else 0
+
+    def end_reapply(self) -> None:
+        with suppress(ClusterError):  # the active gateway also does it every hour
+            self._router.send_to_active(peer_api.ActiveEndReapply())
+
+    def _await_reapplied(self, change: peer_api.OneChange) -> bool:
+        request = peer_api.ActiveReapplyChange(row_id=change.row_id, overwrite=change.overwrite, seen=change.seen)
+        deadline = boot_time_s() + REAPPLY_TIMEOUT_S
+        while boot_time_s() < deadline:
+            if self._router.send_to_active(request)["made"]:
+                return True
+            time.sleep(PAUSE_S)
+        return False
+
+    def _reapply_row_by_row(self, transaction: int) -> ReapplyResults:
+        """Have an active gateway on a version before 0.3 apply a transaction, and mark each row that it has applied."""
+        after = 0
+        rejections: list[Rejection] = []
+        while ids := self._list_change_ids(transaction, after):
+            results = _checked(self._router.send_to_active(peer_api.LegacyReapplyChanges(ids=ids)), ids)
+            if not results["made"] and not results["unfit"]:
+                raise no_result_error()
+            self._mark_changes(results["made"])
+            if results["unfit"] and not rejections:
+                rejections.append({**results["unfit"][0], "id": transaction})
+            after = max(_answered_ids(results))
+        return {"made": [] if rejections else [transaction], "unfit": rejections}
+
+    def _list_change_ids(self, transaction: int, after: int) -> list[int]:
+        request = worker_api.ListChangeIds(transaction=transaction, after=after, limit=LEGACY_BATCH_ROWS)
+        return self._worker.send(request)["ids"]
+
+    def _mark_transactions(self, ids: list[int]) -> int:
+        return self._worker.send(worker_api.MarkTransactions(ids=ids, before="kept", after="reapplied"))["marked"]
+
+    def _mark_changes(self, ids: list[int]) -> int:
+        return self._worker.send(worker_api.MarkChanges(ids=ids, before="kept", after="reapplied"))["marked"]
+
+
+def _answered_ids(results: ReapplyResults) -> set[int]:
+    return {*results["made"], *(rejection["id"] for rejection in results["unfit"])}
+
+
+def _checked(results: ReapplyResults, requested_ids: list[int]) -> ReapplyResults:
+    if not _answered_ids(results) <= set(requested_ids):
+        raise UnreadableReply()
+    return results
+
+
+class ReapplyHandlers:
+    """On the active gateway. A request with a ``sender`` is about the peer's quarantine, any other about its own."""
+
+    def __init__(self, cluster: Cluster, worker: Worker) -> None:
+        self._cluster = cluster
+        self._worker = worker
+
+    @handles(peer_api.ActiveReapplyChange)
+    @handles(peer_api.LegacyReapplyChange)
+    def reapply_change(self, request: peer_api.ActiveReapplyChange | peer_api.LegacyReapplyChange) -> ReapplyProgress:
+        self._require_active()
+        return self._worker.send(
+            worker_api.WorkerReapplyChange(
+                row_id=request.row_id,
+                there=bool(request.sender),
+                overwrite=request.overwrite,
+                seen=request.seen,
+                wait_s=None if isinstance(request, peer_api.LegacyReapplyChange) else WORKER_WAIT_S,
+            )
+        )
+
+    @handles(peer_api.ActiveReapplyChanges)
+    @handles(peer_api.LegacyReapplyChanges)
+    def reapply_changes(self, request: peer_api.ActiveReapplyChanges | peer_api.LegacyReapplyChanges) -> ReapplyResults:
+        self._require_active()
+        wait_s = None if isinstance(request, peer_api.LegacyReapplyChanges) else WORKER_WAIT_S
+        return self._worker.send(
+            worker_api.WorkerReapplyChanges(ids=request.ids, there=bool(request.sender), wait_s=wait_s)
+        )
+
+    @handles(peer_api.ActiveListUnmarked)
+    def list_unmarked(self, request: peer_api.ActiveListUnmarked) -> peer_api.UnmarkedChanges:
+        self._require_active()
+        return self._worker.send(worker_api.WorkerListUnmarked(there=bool(request.sender)))
+
+    @handles(peer_api.ActiveEndReapply)
+    def end_reapply(self) -> None:
+        self._require_active()
+        self._worker.send(worker_api.WorkerEndReapply())
+
+    def _require_active(self) -> None:
+        if self._cluster.role() != "active":
+            raise RequestRefused(
+                Sentence("This gateway is not active."), Sentence("Try again when the failover has finished.")
+            )

@@ -1,0 +1,69 @@
+"""Sends a request to the gateway that must serve it, which may be this one."""
+
+from __future__ import annotations
+
+from ...agent.cluster import Cluster
+from ...agent.workers import ReplicatorProcess
+from ...core.rpc.request import PeerRequest, Reply
+from ...errors import ClusterError, PeerUnavailable, RequestRefused
+from ...peer.rpc import PeerRPC
+from ...sentence import Sentence
+
+
+class Router:
+    """A request to this gateway goes to the handler that also serves the peer. It then has no ``sender``."""
+
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._worker = worker
+
+    def send_to(self, node_id: str, request: PeerRequest[Reply]) -> Reply:
+        """Send an operator's request to the gateway with this id; "" means this gateway."""
+        self._require_shared()
+        return self._rpc.handlers.dispatch(request) if self.is_local(node_id) else self._rpc.send(request)
+
+    def send_to_passive(self, request: PeerRequest[Reply]) -> Reply:
+        """Send an operator's request to the passive gateway."""
+        self._require_shared()
+        if self._cluster.role() != "active":
+            return self._rpc.handlers.dispatch(request)
+        try:
+            return self._rpc.send(request)
+        except ClusterError as error:
+            if not isinstance(error, PeerUnavailable):  # the peer's fault would read as this gateway's
+                error.message = Sentence("%(peer)s reports: %(text)s", peer=self.peer_name(), text=error.message)
+            raise
+
+    def send_to_active(self, request: PeerRequest[Reply]) -> Reply:
+        return self._rpc.handlers.dispatch(request) if self._cluster.role() == "active" else self._rpc.send(request)
+
+    def is_local(self, node_id: str) -> bool:
+        """Return whether an id means this gateway.
+
+        :raises RequestRefused: it means neither gateway.
+        """
+        if node_id in ("", self._cluster.node_id):
+            return True
+        if node_id not in self.gateway_names():
+            raise RequestRefused(Sentence("There is no such gateway in the cluster."), Sentence("Reload the list."))
+        return False
+
+    def gateway_names(self) -> dict[str, str]:
+        """Return the gateways' names by node id."""
+        settings = self._cluster.settings()
+        return {node.node_id: node.name for node in settings.nodes} if settings else {}
+
+    def peer_name(self) -> str:
+        peer = self._cluster.peer()
+        return peer.name if peer else Sentence("the other gateway")
+
+    def _require_shared(self) -> None:
+        if not self._worker.shared:
+            raise not_shared_error()
+
+
+def not_shared_error() -> RequestRefused:
+    return RequestRefused(
+        Sentence("This gateway's database is not shared."), Sentence("Run `flask cluster database prepare` as root.")
+    )

@@ -1,0 +1,180 @@
+"""The agent's requests to the replicator about the quarantine and the archives."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NotRequired, Protocol, TypedDict
+
+from ...core.rpc.request import Arguments, Reply, WorkerRequest
+from .api import Archive, ArchiveList, Change, ChangeList, ValuePart
+from .filter import Filter, State, ValueField
+
+
+class Worker(Protocol):
+    def send(self, request: WorkerRequest[Reply]) -> Reply: ...
+
+
+class Count(TypedDict):
+    rows: int
+
+
+class IdList(TypedDict):
+    ids: list[int]
+
+
+class TransactionPage(TypedDict):
+    """Each transaction as a change's id and its number of changes. The next page begins at ``position``."""
+
+    transactions: list[tuple[int, int]]
+    position: list[str]
+
+
+class Marked(TypedDict):
+    marked: int
+
+
+class Deleted(TypedDict):
+    deleted: int
+
+
+class Expired(Deleted):
+    more: bool
+
+
+class ReapplyProgress(TypedDict):
+    """``made`` is False while the transaction is being applied."""
+
+    made: bool
+
+
+class Rejection(TypedDict):
+    """Why a transaction was not applied. Only the first of each ``kind`` has a ``text``."""
+
+    id: int
+    kind: str
+    text: str
+
+
+class ReapplyResults(TypedDict):
+    """The transactions that were applied (``made``) or rejected (``unfit``). Both are empty while ``running``."""
+
+    made: list[int]
+    unfit: list[Rejection]
+    running: NotRequired[bool]
+
+
+class FilterArguments(Arguments):
+    """The fields of a :class:`.Filter`."""
+
+    state: str = "kept"
+    table: str = ""
+    batch: str = ""
+    ids: Sequence[int] = ()
+    upto: int = 0
+    after: int = 0
+    limit: int = 50
+    whole: bool = False
+    row: int = 0
+    transaction: int = 0
+    grouped: bool = False
+    decided: bool = False
+
+    def to_filter(self) -> Filter:
+        return Filter(**{name: value for name, value in vars(self).items() if hasattr(Filter, name)})
+
+
+class StateChange(Arguments):
+    """Only changes in the state ``before`` are marked."""
+
+    ids: list[int]
+    before: State
+    after: State
+
+
+class WorkerListChanges(FilterArguments, WorkerRequest[ChangeList], name="quarantine"):
+    """A page of changes. Unless it is for an export, the reply also has the keys of :class:`.ChangeCounts`."""
+
+    names: dict[str, str]  #: gateway names by node id
+
+
+class WorkerGetChange(WorkerRequest[Change], name="quarantine_row"):
+    row_id: int
+    names: dict[str, str]
+
+
+class WorkerGetValue(WorkerRequest[ValuePart], name="quarantine_value"):
+    row_id: int
+    which: ValueField
+    column: str
+    offset: int
+
+
+class CountChanges(FilterArguments, WorkerRequest[Count], name="quarantine_count"):
+    """Count the changes that match, and those that were committed with them."""
+
+
+class ListTransactions(FilterArguments, WorkerRequest[TransactionPage], name="quarantine_transactions"):
+    position: list[str] | None
+
+
+class MarkTransactions(StateChange, WorkerRequest[Marked], name="mark_transactions"):
+    """Change the state of these changes, and of those that were committed with them."""
+
+
+class DeleteTransactions(WorkerRequest[Deleted], name="delete_transactions"):
+    ids: list[int]
+    state: str
+
+
+class ExpireChanges(WorkerRequest[Expired], name="expire_quarantine"):
+    """Delete some changes that are past their retention."""
+
+
+class WorkerListArchives(WorkerRequest[ArchiveList], name="aside"):
+    """List the archives, the newest first."""
+
+
+class WorkerDeleteArchive(WorkerRequest[Archive], name="drop_aside"):
+    name: str
+
+
+# -- single changes, for an agent or an active gateway on a version before 0.3 ----------------------------------
+
+
+class ListChangeIds(FilterArguments, WorkerRequest[IdList], name="quarantine_ids"):
+    """List the ids of the changes that match, in the order in which they were made."""
+
+
+class MarkChanges(StateChange, WorkerRequest[Marked], name="mark"):
+    """Change the state of these changes only."""
+
+
+# -- on the active gateway --------------------------------------------------------------------------------------
+
+
+class FromQuarantine(Arguments):
+    there: bool  #: the changes are in the peer's quarantine, not in this gateway's
+
+
+class WorkerReapplyChange(FromQuarantine, WorkerRequest[ReapplyProgress], name="make"):
+    """Apply the transaction of one change. Without ``wait_s`` the reply waits for the result."""
+
+    row_id: int
+    overwrite: bool
+    seen: str = ""
+    wait_s: float | None = None
+
+
+class WorkerReapplyChanges(FromQuarantine, WorkerRequest[ReapplyResults], name="make_some"):
+    """Apply the transactions of these changes. Without ``wait_s`` the reply waits for the results."""
+
+    ids: list[int]
+    wait_s: float | None = None
+
+
+class WorkerListUnmarked(FromQuarantine, WorkerRequest[IdList], name="unmarked_changes"):
+    """List the first changes that are in effect, but whose action ended before it marked them."""
+
+
+class WorkerEndReapply(WorkerRequest[None], name="release_quarantine"):
+    """Forget what a finished action has left: what was read for it, and the receipts of marked changes."""
