@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...agent.workers import ReplicatorProcess
+from ..process import ReplicatorProcess
 from ...core.node.agent import Agent
-from .manager import Migrations
+from .manager import MigrationManager
 
 
 def register(agent: Agent) -> None:
     if worker := agent.find(ReplicatorProcess):
-        agent.add(Migrations(agent.cluster, agent.rpc, worker))
+        agent.add(MigrationManager(agent.cluster, agent.store, agent.rpc, worker))

@@ -2,16 +2,35 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ...core.rpc.request import ControlRequest
-from ...values import Json, matches
-from .config import TICKET_PATTERN
+from ...values import matches
+from .config import TICKET_PATTERN, Mode
+
+Step = Literal["begin", "renew", "close", "publish", "end"]
 
 
-class RunMigrationStep(ControlRequest[Json], name="migration", changes=True, timeout_s=90):
+class Outcome(TypedDict):
+    """What a migration has left in this gateway's database. ``revision`` is Alembic's; "" without one."""
+
+    mode: Mode
+    changed: bool
+    revision: str
+
+
+class StepResult(TypedDict):
+    """``mode`` is empty without a shared database. The steps from ``close`` on report the :class:`Outcome`."""
+
+    mode: Mode | Literal[""]
+    changed: NotRequired[bool]
+    revision: NotRequired[str]
+    active: NotRequired[bool]
+
+
+class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=True, timeout_s=90):
     """Carry out one step of ``flask cluster migrate``."""
 
-    step: Literal["begin", "renew", "close", "publish", "end"]
+    step: Step
     ticket: Annotated[str, matches(TICKET_PATTERN)]
     in_place: bool = False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, Literal
 
 #: ``lead``: the passive gateway migrates every row while the active one pauses its writes, and then takes over.
@@ -21,15 +20,3 @@ TICKET_PATTERN: Final = "^[0-9a-f]{32}$"
 PAUSED_MESSAGE: Final = "Shared data cannot be changed while the other gateway migrates it"
 #: In ``dirty_key``, in place of a table name: a migration has changed this database outside of the streams.
 MIGRATED: Final = "migrated"
-
-
-@dataclass(frozen=True)
-class Outcome:
-    """What a migration has left in this gateway's database.
-
-    :param revision: Alembic's; "" without one.
-    """
-
-    mode: Mode
-    changed: bool
-    revision: str

@@ -12,7 +12,6 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import asdict
 from typing import Final, Protocol
 
 from psycopg.errors import LockNotAvailable
@@ -20,7 +19,9 @@ from psycopg.errors import LockNotAvailable
 from ...errors import Finding, RequestRefused
 from ...linux.clock import boot_time_s
 from ...sentence import Sentence
-from ...values import Json
+from ...core.rpc.dispatch import handles
+from ..peer_api import PeerForkPoint
+from ..worker_api import Confirmation
 from .. import checks, promotion, row_counts, subscriptions
 from ..catalog import Name, shared_tables
 from ..config import ReplicatorConfig
@@ -29,8 +30,9 @@ from ..names import PUBLICATIONS, SUBSCRIPTION
 from ..quarantine import archived_copies
 from ..quarantine.store import Slot, Source, keep
 from ..verify_task import SESSION_NAME as VERIFY_SESSION
-from . import state
-from .config import RENEW_TIMEOUT_S, Mode, Outcome
+from . import state, worker_api
+from .api import Outcome
+from .config import RENEW_TIMEOUT_S
 from .state import MigrationState
 from .triggers import SESSION_LOCK
 
@@ -65,13 +67,13 @@ class Replicator(Protocol):
 
     def connection(self) -> Connection: ...
 
-    def confirm(self, patience_s: float) -> Json: ...
+    def confirm(self, patience_s: float) -> Confirmation: ...
 
     def share_present_tables(self, force: bool = False) -> None: ...
 
 
 class Migrator:
-    """Runs on the replicator's patient thread, so one step at a time.
+    """Runs on the replicator's slow thread, so one step at a time.
 
     :param open_peer: connects to the other gateway's database.
     :param stop_following: ends a resync or a check that is under way.
@@ -96,15 +98,6 @@ class Migrator:
         """Whether the command is migrating this database. Its tables must not be compared or published meanwhile."""
         return self._ticket is not None
 
-    def verbs(self) -> dict[str, Callable[..., Json]]:
-        """Return the handler of each verb."""
-        methods: tuple[Callable[..., Json], ...] = (
-            *(self.plan, self.begin, self.renew, self.close, self.publish, self.end),
-            *(self.pause, self.renew_pause, self.resume),
-            *(self.share_new_tables, self.obstacles),
-        )
-        return {f"migration_{method.__name__}": method for method in methods}
-
     def load(self, connection: Connection) -> None:
         """Take over what an earlier process has left. The command may still be there to renew it."""
         [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
@@ -117,18 +110,15 @@ class Migrator:
         now = boot_time_s()
         if self._ticket is not None and now > self._migration_deadline:
             log.warning("The migration was given up, because its command has gone")
-            self.end(self._ticket)
+            self.end_migration(worker_api.EndMigration(ticket=self._ticket))
         if active and now > self._pause_deadline:
             log.warning("Writes resume, because the other gateway's migration has gone")
             self.resume(cut_off=True)
 
     # -- on the gateway that migrates ---------------------------------------------------------------------------
 
-    def plan(self, follows: bool) -> Json:
-        """On the passive gateway: return the mode that keeps every row.
-
-        :param follows: it replicates from the active gateway.
-        """
+    @handles(worker_api.PlanMigration)
+    def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.ModeReply:
         self.require_idle()
         own = self._replicator.connection()
         here = self._own_state()
@@ -143,7 +133,7 @@ class Migrator:
         if there.running:
             raise _already_running(peer_name)
         is_behind = here.revision in there.taken
-        if follows and (there.skipped or not is_behind):
+        if request.follows and (there.skipped or not is_behind):
             _refuse_for(self._obstacles())
             return {"mode": "lead"}
         if there.skipped:
@@ -152,26 +142,22 @@ class Migrator:
             raise _lacks_rows(name, peer_name)
         return {"mode": "follow"}
 
-    def begin(self, ticket: str, mode: Mode, fork: Json | None = None) -> Json:
-        """Let the sessions with this ticket write shared rows.
-
-        :param fork: the active gateway's, if this one is to follow it.
-        """
+    @handles(worker_api.BeginMigration)
+    def begin_migration(self, request: worker_api.BeginMigration) -> None:
         self.require_idle()
-        if mode == "in_place" and self._pause_deadline < math.inf:
+        if request.mode == "in_place" and self._pause_deadline < math.inf:
             raise _already_running(self._names()[1])
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._replicator.connection()
         self._stop_following(own)
-        unwritten = mode == "lead" or (fork is not None and self._keep_own_rows(own, fork))
-        own.execute(_BEGIN, (ticket, mode, unwritten))
+        unwritten = request.mode == "lead" or (request.fork is not None and self._keep_own_rows(own, request.fork))
+        own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
         self.load(own)
         promotion.end_sessions(own, _READERS)
-        if mode == "in_place":
+        if request.mode == "in_place":
             subscriptions.drop_all_slots(own)
-        return {}
 
-    def _keep_own_rows(self, own: Connection, fork: Json) -> bool:
+    def _keep_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
         """Stop replicating, and save what only this gateway has before the migration changes it.
 
         :return: False if a slot is lost. The resync then quarantines the rows that differ.
@@ -191,7 +177,7 @@ class Migrator:
             Slot(
                 subscriptions.slot_of(name, setup.peer_id),
                 subscriptions.PUBLICATIONS_OF[name],
-                fork["lsn" if name == SUBSCRIPTION else "bulk_lsn"],
+                fork["lsn"] if name == SUBSCRIPTION else fork["bulk_lsn"],
                 own_lsn,
             )
             for name in subscriptions.subscriptions(setup.scope)
@@ -200,53 +186,53 @@ class Migrator:
         keep(own, Source(setup.node_id, fork["term"]), usable)
         return usable == slots
 
-    def renew(self, ticket: str) -> Json:
-        """Extend the migration's deadline, and return its mode."""
-        self._require_ticket(ticket)
+    @handles(worker_api.RenewMigration)
+    def renew_migration(self, request: worker_api.RenewMigration) -> worker_api.ModeReply:
+        self._require_ticket(request.ticket)
         self._migration_deadline = boot_time_s() + RENEW_TIMEOUT_S
         return {"mode": fetch_one(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
 
-    def close(self, ticket: str) -> Json:
-        """End the migration's sessions, and admit no more. Return the :class:`Outcome`."""
-        self._require_ticket(ticket)
+    @handles(worker_api.CloseMigration)
+    def close_migration(self, request: worker_api.WithTicket) -> Outcome:
+        self._require_ticket(request.ticket)
         own = self._replicator.connection()
         own.execute("UPDATE hsmx_cluster.migration SET closed = true")
         self.load(own)
         promotion.end_sessions(own, _SESSIONS)
-        return asdict(self._outcome(own))
+        return self._outcome(own)
 
-    def publish(self, ticket: str) -> Json:
-        """Share and guard the tables as they are now. Return the :class:`Outcome`."""
-        self._require_ticket(ticket)
+    @handles(worker_api.PublishMigration)
+    def publish_migration(self, request: worker_api.PublishMigration) -> Outcome:
+        self._require_ticket(request.ticket)
         outcome = self._outcome(self._replicator.connection())
-        self._replicator.share_present_tables(force=outcome.changed)
-        return asdict(outcome)
+        self._replicator.share_present_tables(force=outcome["changed"])
+        return outcome
 
-    def end(self, ticket: str) -> Json:
-        """End the migration, whatever became of it. Return the :class:`Outcome`."""
-        self.close(ticket)
+    @handles(worker_api.EndMigration)
+    def end_migration(self, request: worker_api.EndMigration) -> Outcome:
+        self.close_migration(request)
         own = self._replicator.connection()
         outcome = self._outcome(own)
         with own.transaction():
             [(_, _, term)] = own.execute(_OUTCOME).fetchall()
-            if outcome.changed:
+            if outcome["changed"]:
                 subscriptions.pause(own)
                 state.mark_migrated(own, term)
-            if outcome.changed and term is not None:  # the migration's own writes must not go to quarantine
+            if outcome["changed"] and term is not None:  # the migration's own writes must not go to quarantine
                 own.execute("UPDATE hsmx_cluster.node SET own_lsn = pg_current_wal_insert_lsn()")
             own.execute("DELETE FROM hsmx_cluster.migration")
         self.load(own)
-        return asdict(outcome)
+        return outcome
 
     def _outcome(self, own: Connection) -> Outcome:
         [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
         here = self._own_state()
-        return Outcome(mode, here.migrated or here.revision != former_revision, here.revision)
+        return Outcome(mode=mode, changed=here.migrated or here.revision != former_revision, revision=here.revision)
 
     # -- on the active gateway ----------------------------------------------------------------------------------
 
-    def pause(self) -> Json:
-        """Refuse writes to shared rows, and wait until the other gateway has them all."""
+    @handles(worker_api.PauseWrites)
+    def pause_writes(self) -> None:
         self.require_idle()
         own = self._replicator.connection()
         if self._pause_deadline < math.inf:
@@ -267,7 +253,7 @@ class Migrator:
             self.resume(cut_off=False)
             raise
         subscriptions.record_replicated(own)
-        return self.renew_pause()
+        self.renew_pause()
 
     def _require_caught_up(self) -> None:
         reply = self._replicator.confirm(CATCH_UP_TIMEOUT_S)
@@ -275,16 +261,20 @@ class Migrator:
             name, peer_name = self._names()
             raise _lacks_rows(peer_name, name)
 
-    def renew_pause(self) -> Json:
+    @handles(worker_api.RenewPause)
+    def renew_pause(self) -> None:
         if self._pause_deadline == math.inf:
             raise RequestRefused(
                 Sentence("%(name)s has resumed its writes.", name=self._names()[0]),
                 Sentence("Run `hsmx-cluster migrate` again."),
             )
         self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
-        return {}
 
-    def resume(self, cut_off: bool) -> Json:
+    @handles(worker_api.ResumeWrites)
+    def resume_writes(self, request: worker_api.ResumeWrites) -> None:
+        self.resume(request.cut_off)
+
+    def resume(self, cut_off: bool) -> None:
         """End a pause.
 
         :param cut_off: the other gateway's tables may be migrated, so it must get no further rows.
@@ -295,21 +285,18 @@ class Migrator:
                 subscriptions.drop_all_slots(own)
             own.execute(_RESUME)
             self.load(own)
-        return {}
 
     # -- before a planned failover ------------------------------------------------------------------------------
 
-    def share_new_tables(self) -> Json:
-        """On the active gateway: publish the tables of a migration by hand now."""
+    @handles(worker_api.ShareNewTables)
+    def share_new_tables(self) -> None:
         if not self.running and self._own_state().revision:
             self._replicator.share_present_tables()
-        return {}
 
-    def obstacles(self) -> Json:
-        """On the passive gateway: refuse if it lacks rows of a migration by hand."""
+    @handles(worker_api.RequireMigratedRows)
+    def require_migrated_rows(self) -> None:
         if not self.running and self._own_state().revision:
             _refuse_for(self._obstacles())
-        return {}
 
     def _obstacles(self) -> Iterator[Finding]:
         with self._open_peer() as peer:

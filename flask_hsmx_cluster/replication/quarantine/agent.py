@@ -1,16 +1,30 @@
-"""Registers the quarantine and the comparison in the agent."""
+"""Registers the quarantine, the archives and the comparison in the agent."""
 
 from __future__ import annotations
 
-from ...agent.workers import ReplicatorProcess
 from ...core.node.agent import Agent
+from ..differences import DifferenceMonitor
 from ..manager import ReplicationManager
-from .admin import DataAdmin, DataVerbs
+from ..process import ReplicatorProcess
+from .archive_requests import ArchiveHandlers
+from .comparison import ComparisonManager
+from .manager import QuarantineManager
+from .reapply_requests import ReapplyHandlers
+from .router import NoDatabase, Router
 
 
 def register(agent: Agent) -> None:
-    admin = None
-    if replication := agent.find(ReplicationManager):
-        worker = agent.get(ReplicatorProcess)
-        admin = agent.add(DataAdmin(agent.cluster, agent.rpc, worker, replication.seen, replication.when_shared))
-    agent.add(DataVerbs(admin))
+    replication = agent.find(ReplicationManager)
+    if replication is None:
+        agent.add(NoDatabase())
+        return
+    cluster = agent.cluster
+    worker = agent.get(ReplicatorProcess)
+    router = Router(cluster, agent.rpc, worker)
+    differences = DifferenceMonitor(cluster)
+    last_report = replication.seen
+    when_shared = replication.when_shared
+    agent.add(ComparisonManager(cluster, agent.store, router, worker, differences, last_report, when_shared))
+    agent.add(QuarantineManager(cluster, agent.store, agent.rpc, router, worker, differences, last_report, when_shared))
+    agent.add(ReapplyHandlers(cluster, worker))
+    agent.add(ArchiveHandlers(cluster, agent.store, router, worker))

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
 from ...core.rpc.schema import Description
 from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
 from ..api import Comparison
-from .filter import MAX_IDS, BatchId, Filter, Name, Number, StateName, ValueField
+from .filter import MAX_IDS, BatchId, Filter, Name, Number, State, StateName, ValueField
 
 #: Most rows in one reply.
 MAX_ROWS = 200
@@ -26,6 +26,19 @@ ResyncId = Annotated[BatchId, Description("Of one resync; empty: all.")]
 OptionalId = Annotated[int, between(0, 2**59)]
 RowId = Annotated[OptionalId, Description("A change's id: the changes of the same row; 0: all.")]
 RowLimit = Annotated[int, between(1, MAX_ROWS)]
+
+
+class Transition(NamedTuple):
+    before: State
+    after: State
+
+
+#: How each action but ``delete`` changes the state. Applied and discarded changes can be deleted.
+TRANSITIONS: Final = {
+    "reapply": Transition("kept", "reapplied"),
+    "discard": Transition("kept", "discarded"),
+    "restore": Transition("discarded", "kept"),
+}
 
 
 # -- replies. They may come from the peer, and a newer peer's additional keys are passed on ----------------------
@@ -192,29 +205,22 @@ class GatewayArchives(ArchiveList):
     node: NotRequired[str]
 
 
-@named("Comparison")
-class ComparisonReply(Comparison):
-    """``differing_tables`` are known from all comparisons so far."""
-
-    differing_tables: NotRequired[list[str]]
-
-
 # -- requests ---------------------------------------------------------------------------------------------------
 
 
 class StartComparison(
-    ControlRequest[ComparisonReply], name="verify", changes=True, timeout_s=30, rest="POST data/verify", slow=True
+    ControlRequest[Comparison], name="verify", changes=True, timeout_s=30, rest="POST data/verify", slow=True
 ):
     """Start comparing both gateways' data."""
 
 
 class StartRepair(
-    ControlRequest[ComparisonReply], name="repair_data", changes=True, timeout_s=30, rest="POST data/repair", slow=True
+    ControlRequest[Comparison], name="repair_data", changes=True, timeout_s=30, rest="POST data/repair", slow=True
 ):
     """Start repairing the rows that differ."""
 
 
-class GetComparison(ControlRequest[ComparisonReply], name="verified", timeout_s=30, rest="GET data/verify", slow=True):
+class GetComparison(ControlRequest[Comparison], name="verified", timeout_s=30, rest="GET data/verify", slow=True):
     """Progress or result of the comparison."""
 
 

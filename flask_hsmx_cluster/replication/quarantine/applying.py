@@ -1,4 +1,4 @@
-"""The replicator's verbs that apply quarantined transactions, on the active gateway.
+"""The replicator's handlers that apply quarantined transactions, on the active gateway.
 
 A large transaction takes longer than the replicator may keep other requests waiting. So the work runs on a thread with
 its own connections, and the agent repeats its request until it gets the result.
@@ -12,6 +12,8 @@ from concurrent.futures import Future, wait
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
+from ...core.rpc.dispatch import handles
+from . import worker_api
 from ...errors import DataConflict
 from ..config import ReplicatorConfig
 from ..connections import Connection
@@ -20,17 +22,17 @@ from .receipts import Receipts
 from .source import CHUNK_ROWS, Chain, Source
 
 
-class _Request(NamedTuple):
+class _Job(NamedTuple):
     ids: tuple[int, ...]
-    there: bool
+    on_peer: bool
     overwrite: bool = False
     seen: str = ""
 
 
 class Applying:
-    """Serves one request at a time. ``there`` means that the changes are in the peer's quarantine.
+    """Serves one request at a time. ``on_peer`` means that the changes are in the peer's quarantine.
 
-    Without ``wait_s`` a verb waits for its result, as the agents of versions before 0.3 expect.
+    Without ``wait_s`` a request waits for its result, as the agents of versions before 0.3 expect.
 
     :param open_own: opens a connection to this gateway's database; ``open_peer``: to the peer's.
     """
@@ -44,40 +46,25 @@ class Applying:
         self._open_own = open_own
         self._setup = setup
         self._open_peer = open_peer
-        self._running: tuple[_Request, Future[Outcomes]] | None = None
+        self._running: tuple[_Job, Future[Outcomes]] | None = None
         self._chains: dict[str, Chain] = {}
 
-    def verbs(self) -> dict[str, Callable[..., dict[str, Any]]]:
-        return {
-            "make": self.make,
-            "make_some": self.make_some,
-            "unmarked_changes": self.unmarked,
-            "release_quarantine": self.release,
-        }
-
-    def make(
-        self, row_id: int, there: bool, overwrite: bool, seen: str = "", wait_s: float | None = None
-    ) -> dict[str, Any]:
-        """Apply the transaction of one change. ``made`` is False while that goes on.
-
-        :raises ClusterError: it was not applied.
-        """
-        outcomes = self._await(_Request((row_id,), there, overwrite, seen), wait_s)
+    @handles(worker_api.WorkerReapplyChange)
+    def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
+        job = _Job((request.row_id,), request.there, request.overwrite, request.seen)
+        outcomes = self._await(job, request.wait_s)
         if outcomes is None:
             return {"made": False}
-        if error := outcomes[row_id]:
+        if error := outcomes[request.row_id]:
             raise error
         return {"made": True}
 
-    def make_some(self, ids: Sequence[int], there: bool, wait_s: float | None = None) -> dict[str, Any]:
-        """Apply the transactions of these changes.
-
-        :return: ``made``, ids; ``unfit``, with ``id``, ``kind`` and for the first of a kind ``text``; or ``running``.
-        """
-        outcomes = self._await(_Request(tuple(ids), there), wait_s)
+    @handles(worker_api.WorkerReapplyChanges)
+    def reapply_changes(self, request: worker_api.WorkerReapplyChanges) -> worker_api.ReapplyResults:
+        outcomes = self._await(_Job(tuple(request.ids), request.there), request.wait_s)
         if outcomes is None:
             return {"made": [], "unfit": [], "running": True}
-        unfit = []
+        unfit: list[worker_api.Rejection] = []
         kinds = set()
         for row_id, error in outcomes.items():
             if error:
@@ -86,36 +73,35 @@ class Applying:
                 kinds.add(kind)
         return {"made": [row_id for row_id, error in outcomes.items() if error is None], "unfit": unfit}
 
-    def unmarked(self, there: bool) -> dict[str, Any]:
-        """Return the ``ids`` of the first changes that are in effect, but whose action ended before it marked them."""
+    @handles(worker_api.WorkerListUnmarked)
+    def list_unmarked(self, request: worker_api.WorkerListUnmarked) -> worker_api.IdList:
         with self._open_own() as active:
-            return {"ids": sorted(self._reconcile(active, there))[:CHUNK_ROWS]}
+            return {"ids": sorted(self._reconcile(active, request.there))[:CHUNK_ROWS]}
 
-    def release(self) -> dict[str, Any]:
-        """Forget what a finished action has left: what was read for it, and the receipts of marked changes."""
+    @handles(worker_api.WorkerEndReapply)
+    def end_reapply(self) -> None:
         if self._running is None or self._running[1].done():
             self._running = None
             self._chains = {}
             with self._open_own() as active:
-                for there in (False, True):
-                    self._reconcile(active, there)
-        return {}
+                for on_peer in (False, True):
+                    self._reconcile(active, on_peer)
 
-    def _reconcile(self, active: Connection, there: bool) -> set[int]:
-        receipts = self._receipts(active, there)
+    def _reconcile(self, active: Connection, on_peer: bool) -> set[int]:
+        receipts = self._receipts(active, on_peer)
         if not receipts.exist():
             return set()
-        with self._source(there) as source:
+        with self._source(on_peer) as source:
             return receipts.reconcile(source.connection)
 
-    def _await(self, request: _Request, wait_s: float | None) -> Outcomes | None:
-        """Return the result of a request, or None if it takes longer. It is started once no other one is running."""
-        if self._running and self._running[0] != request:
+    def _await(self, job: _Job, wait_s: float | None) -> Outcomes | None:
+        """Return the result of a job, or None if it takes longer. It is started once no other one is running."""
+        if self._running and self._running[0] != job:
             if not wait([self._running[1]], wait_s).done:
                 return None
             self._running = None
         if self._running is None:
-            self._running = (request, Future())
+            self._running = (job, Future())
             threading.Thread(target=self._work, args=self._running, name="reapply", daemon=True).start()
         result = self._running[1]
         if not wait([result], wait_s).done:
@@ -123,22 +109,22 @@ class Applying:
         self._running = None
         return result.result()
 
-    def _work(self, request: _Request, result: Future[Outcomes]) -> None:
+    def _work(self, job: _Job, result: Future[Outcomes]) -> None:
         try:
             setup = self._setup()
-            with self._open_own() as active, self._source(request.there) as source:
-                reapplier = Reapplier(source, self._receipts(active, request.there), setup.scope, setup.node_id)
-                outcomes = reapplier.apply(request.ids, overwrite=request.overwrite, seen=request.seen)
+            with self._open_own() as active, self._source(job.on_peer) as source:
+                reapplier = Reapplier(source, self._receipts(active, job.on_peer), setup.scope, setup.node_id)
+                outcomes = reapplier.apply(job.ids, overwrite=job.overwrite, seen=job.seen)
             result.set_result(outcomes)
         except Exception as error:
             result.set_exception(error)
 
-    def _receipts(self, active: Connection, there: bool) -> Receipts:
+    def _receipts(self, active: Connection, on_peer: bool) -> Receipts:
         setup = self._setup()
-        return Receipts(active, setup.peer_id if there else setup.node_id)
+        return Receipts(active, setup.peer_id if on_peer else setup.node_id)
 
     @contextmanager
-    def _source(self, there: bool) -> Iterator[Source]:
+    def _source(self, on_peer: bool) -> Iterator[Source]:
         """Give a quarantine on a connection of its own: the other one runs the host's code."""
-        with self._open_peer() if there else self._open_own() as connection:
+        with self._open_peer() if on_peer else self._open_own() as connection:
             yield Source(connection, self._chains)

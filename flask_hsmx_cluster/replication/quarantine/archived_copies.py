@@ -8,8 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
-from typing import Any, Final
+from typing import Final
 
 from psycopg import sql
 
@@ -20,6 +19,7 @@ from ..catalog import Name, SharedTable, Wanted, describe
 from ..connections import Connection, fetch_one, table
 from ..row_sql import identifiers, listed
 from ..schema import let_owners_read
+from .api import Archive, ArchivedTable
 
 #: The current archive. Older ones get a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"
@@ -43,46 +43,6 @@ SELECT coalesce(obj_description(c.oid, 'pg_class'), c.relname), c.relname::text,
        pg_total_relation_size(c.oid)
 FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' ORDER BY 4 DESC, 2 LIMIT %s
 """
-
-
-@dataclass(frozen=True)
-class ArchivedTable:
-    """One table of an archive.
-
-    :param table: its whole name; ``copy``: its name within the set.
-    :param rows: as PostgreSQL estimates it.
-    """
-
-    table: str
-    copy: str
-    rows: int
-    bytes: int
-
-
-@dataclass(frozen=True)
-class ArchivedCopy:
-    """The tables that were archived together.
-
-    :param name: of the schema.
-    :param kept_at: since when (ISO); "": not known.
-    :param tables: how many; ``listed`` are the largest of them.
-    :param current: of the cluster in which this gateway is, or was last.
-    """
-
-    name: str
-    kept_at: str
-    tables: int
-    rows: int
-    bytes: int
-    listed: tuple[ArchivedTable, ...] = ()
-
-    @property
-    def current(self) -> bool:
-        return self.name == ASIDE
-
-    def as_dict(self) -> dict[str, Any]:
-        """Return the form for JSON."""
-        return {**asdict(self), "listed": [asdict(copy) for copy in self.listed], "current": self.current}
 
 
 def keep(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
@@ -123,25 +83,26 @@ def rotate(connection: Connection) -> None:
         connection.execute(rename.format(sql.Identifier(ASIDE), former))
 
 
-def sets(connection: Connection) -> list[ArchivedCopy]:
+def sets(connection: Connection) -> list[Archive]:
     """Return the archives, newest first."""
     found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MAX_SETS)
     return [
-        ArchivedCopy(name, kept_at, tables, rows, size, _largest(connection, name))
+        Archive(name=name, kept_at=kept_at, tables=tables, rows=rows, bytes=size, listed=_largest(connection, name), current=name == ASIDE)
         for name, kept_at, tables, rows, size in found
     ]
 
 
-def _largest(connection: Connection, name: str) -> tuple[ArchivedTable, ...]:
-    return tuple(ArchivedTable(*row) for row in connection.execute(_TABLES.encode(), (name, MAX_TABLES)))
+def _largest(connection: Connection, name: str) -> list[ArchivedTable]:
+    tables = connection.execute(_TABLES.encode(), (name, MAX_TABLES))
+    return [ArchivedTable(table=original, copy=copy, rows=rows, bytes=size) for original, copy, rows, size in tables]
 
 
-def drop(connection: Connection, name: str) -> ArchivedCopy:
+def drop(connection: Connection, name: str) -> Archive:
     """Delete an archive and return its description. Dependent objects, such as views, prevent this.
 
     :raises RequestRefused: there is no such archive, or it is being written.
     """
-    known = {archive.name: archive for archive in sets(connection)} if _SET_NAME.fullmatch(name) else {}
+    known = {archive["name"]: archive for archive in sets(connection)} if _SET_NAME.fullmatch(name) else {}
     if name not in known:
         raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):

@@ -9,62 +9,55 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NotRequired, Protocol
 
+from ...core.rpc.request import Reply, WorkerRequest
 from ...decision.events import Severity
 from ...errors import ClusterError, RequestRefused
 from ...sentence import Sentence, joined
 from ..task import BackgroundTask
-from .filter import Filter
+from . import worker_api
+from .api import TRANSITIONS, Action, BulkState, ConflictCount
+from .filter import Filter, Selection
+from .worker_api import ReapplyResults, Worker
 
-#: The state of a change before and after each action. Applied and discarded changes can be deleted.
-ACTIONS: Final[dict[str, tuple[str, str]]] = {
-    "reapply": ("kept", "reapplied"),
-    "discard": ("kept", "discarded"),
-    "restore": ("discarded", "kept"),
-    "delete": ("", ""),
-}
 #: Batch sizes for marking rows and for reapplying them. A batch grows to the end of its last transaction.
-MARK_ROWS: Final = 2000
-MAKE_ROWS: Final = 1000
+MARK_BATCH_ROWS: Final = 2000
+REAPPLY_BATCH_ROWS: Final = 1000
 #: Pause between batches, so that other requests reach the database, s.
 PAUSE_S: Final = 0.02
 #: Attempts per batch, and the delay between them, s.
-TRIES = 5
-RETRY_S = 1.0
+MAX_ATTEMPTS = 5
+RETRY_INTERVAL_S = 1.0
 #: The caller gets the final state if the job ends within this time, s.
-PROMPT_S: Final = 1.5
+RESULT_TIMEOUT_S: Final = 1.5
 #: Conflicting rows get further passes, because a row may depend on a later one.
 MAX_PASSES: Final = 3
 #: Conflicts that reapplying other rows can resolve.
-_MAY_FIT_LATER: Final = frozenset({"reference", "unique", "gone"})
-
-Ask = Callable[..., dict[str, Any]]
+_RESOLVABLE_CONFLICTS: Final = frozenset({"reference", "unique", "gone"})
 
 
-@dataclass(frozen=True)
-class BulkActions:
-    """The job's callbacks.
+class ActiveGateway(Protocol):
+    """See :class:`.ReapplyClient`."""
 
-    :param ask: calls this gateway's replicator.
-    :param make: reapplies transactions on the active gateway, see :meth:`.applying.Applying.make_some`. It may
-        answer for the first ones only.
-    :param record: receives the final state, and before that the state of a job that outlasts :data:`PROMPT_S`.
-    :param release: tells the active gateway that reapplying has ended.
-    """
+    def reapply_changes(self, ids: list[int]) -> ReapplyResults: ...
 
-    ask: Ask
-    make: Callable[[list[int]], dict[str, Any]]
-    record: Callable[[dict[str, Any]], None]
-    release: Callable[[], None]
+    def end_reapply(self) -> None: ...
+
+
+class _WorkerSelection(Selection):
+    decided: NotRequired[bool]
 
 
 class BulkJob(BackgroundTask):
-    """Runs one bulk action at a time."""
+    """Runs one bulk action at a time.
 
-    def __init__(self, actions: BulkActions) -> None:
+    :param record: receives the final state, and before that the state of a job that outlasts :data:`RESULT_TIMEOUT_S`.
+    """
+
+    def __init__(self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkState], None]) -> None:
         super().__init__(
             "sweep",
             action="",
@@ -83,23 +76,25 @@ class BulkJob(BackgroundTask):
             reasons=[],
             left_s=None,
         )
-        self._actions = actions
+        self._worker = worker
+        self._active_gateway = active_gateway
+        self._record = record
         self._lock = threading.Lock()
         self._stopping = threading.Event()
 
-    def begin(self, action: str, only: Filter) -> dict[str, Any]:
+    def begin(self, action: Action, only: Filter) -> BulkState:
         """Start the job and return its state.
 
         :raises RequestRefused: another job is running, or no row matches.
         """
-        only = replace(only, state=ACTIONS[action][0] or only.state, decided=action == "delete")
+        only = replace(only, decided=True) if action == "delete" else replace(only, state=TRANSITIONS[action].before)
         with self._lock:
             if self.under_way():
                 raise RequestRefused(
                     Sentence("Another bulk action is already running on this quarantine."),
                     Sentence("Wait for it to finish, or stop it."),
                 )
-            total = int(self._actions.ask("quarantine_count", state=only.state, **only.bulk_arguments())["rows"])
+            total = self._worker.send(worker_api.CountChanges(**_worker_selection(only)))["rows"]
             if not total:
                 raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
@@ -111,111 +106,117 @@ class BulkJob(BackgroundTask):
                 chosen=len(only.ids),
                 total=total,
             )
-        self._thread.join(PROMPT_S)
+        self._thread.join(RESULT_TIMEOUT_S)
         with self._lock:  # so that the start is never recorded after the end
             state = self.state()
             if state["under_way"]:
-                self._actions.record(state)
+                self._record(state)
         return state
 
-    def stop(self) -> dict[str, Any]:
+    def stop(self) -> BulkState:
         """Stop after the current batch."""
         self._stopping.set()
         if self.under_way():
-            self._thread.join(PROMPT_S)
+            self._thread.join(RESULT_TIMEOUT_S)
         return self.state()
 
     def _work(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
-            for _turn in range(MAX_PASSES):
-                if not self._pass(only):
+            for _ in range(MAX_PASSES):
+                if not self._reapply_pass(only):
                     break
-            self._actions.release()
+            self._active_gateway.end_reapply()
         else:
-            batches: Iterable[list[int]] = map(list, self._batches(only, MARK_ROWS))
+            batches: Iterable[list[int]] = map(list, self._read_batches(only, MARK_BATCH_ROWS))
             if action == "delete" and only.row:  # the filter needs the change that names the row
                 batches = list(batches)
             for ids in batches:
                 if not self._stopping.is_set():
-                    self._report(self._conclude(action, ids, only.state))
+                    self._report_progress(self._mark_or_delete(action, ids, only.state))
         return {"stopped": self._stopping.is_set()}
 
     def _finish(self, **outcome: Any) -> None:
         with self._lock:
             super()._finish(**outcome)
-            self._actions.record(self.state())
+            self._record(self.state())
 
-    def _conclude(self, action: str, ids: list[int], state: str) -> int:
+    def _mark_or_delete(self, action: str, ids: list[int], state: str) -> int:
         """Mark or delete transactions, and return the number of their changes."""
         if action == "delete":
-            return int(self._ask("delete_transactions", ids=ids, state=state)["deleted"])
-        return int(self._ask("mark_transactions", ids=ids, before=state, after=ACTIONS[action][1])["marked"])
+            return self._send(worker_api.DeleteTransactions(ids=ids, state=state))["deleted"]
+        before, after = TRANSITIONS[action]
+        return self._send(worker_api.MarkTransactions(ids=ids, before=before, after=after))["marked"]
 
-    def _pass(self, only: Filter) -> bool:
+    def _reapply_pass(self, only: Filter) -> bool:
         """Try to reapply every transaction once. Return whether another pass could reapply more."""
         done_before = self._state["done"]
-        reasons: dict[str, dict[str, Any]] = {}
-        for sizes in self._batches(only, MAKE_ROWS):
+        reasons: dict[str, ConflictCount] = {}
+        for sizes in self._read_batches(only, REAPPLY_BATCH_ROWS):
             while sizes and not self._stopping.is_set():
-                reply = self._make(list(sizes))
+                reply = self._await_reapplied(list(sizes))
                 if reply["made"]:
-                    self._conclude("reapply", reply["made"], "kept")
-                made = sum(sizes.pop(row_id, 0) for row_id in reply["made"])
-                for row in reply["unfit"]:
-                    reason = {"kind": row["kind"], "rows": 0, "example": row["text"], "id": row["id"]}
-                    reasons.setdefault(row["kind"], reason)["rows"] += sizes.pop(row["id"], 0)
+                    self._mark_or_delete("reapply", reply["made"], "kept")
+                reapplied = sum(sizes.pop(row_id, 0) for row_id in reply["made"])
+                for rejection in reply["unfit"]:
+                    first = ConflictCount(kind=rejection["kind"], rows=0, example=rejection["text"], id=rejection["id"])
+                    reasons.setdefault(rejection["kind"], first)["rows"] += sizes.pop(rejection["id"], 0)
                 unfit = sum(reason["rows"] for reason in reasons.values())
-                self._report(made, unfit=unfit, reasons=[dict(reason) for reason in reasons.values()])
+                self._report_progress(reapplied, unfit=unfit, reasons=[reason.copy() for reason in reasons.values()])
         progressed = self._state["done"] > done_before
-        return bool(progressed and _MAY_FIT_LATER & set(reasons) and not self._stopping.is_set())
+        return bool(progressed and _RESOLVABLE_CONFLICTS & set(reasons) and not self._stopping.is_set())
 
-    def _make(self, ids: list[int]) -> dict[str, Any]:
+    def _await_reapplied(self, ids: list[int]) -> ReapplyResults:
         """Wait for the active gateway's result, even if the job is stopped: what it applies must be marked."""
-        while (reply := self._retry(partial(self._actions.make, ids))).get("running"):
+        while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
             time.sleep(PAUSE_S)
         if not reply["made"] and not reply["unfit"]:
-            raise unanswered()
+            raise no_result_error()
         return reply
 
-    def _batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
+    def _read_batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
         """Yield the sizes of transactions by their ids, in the order of their commits, until the job is stopped."""
         position = None
         while not self._stopping.wait(PAUSE_S):
-            page = self._ask(
-                "quarantine_transactions", position=position, limit=limit, state=only.state, **only.bulk_arguments()
-            )
+            page = self._send(worker_api.ListTransactions(position=position, limit=limit, **_worker_selection(only)))
             if not page["transactions"]:
                 return
             yield dict(page["transactions"])
             position = page["position"]
 
-    def _ask(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        return self._retry(partial(self._actions.ask, verb, **arguments))
+    def _send(self, request: WorkerRequest[Reply]) -> Reply:
+        return self._retry(lambda: self._worker.send(request))
 
-    def _retry(self, step: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    def _retry(self, step: Callable[[], Reply]) -> Reply:
         """Retry a failed step: the peer may be briefly unreachable, or a failover may be in progress."""
-        for tries_left in reversed(range(TRIES)):
+        for tries_left in reversed(range(MAX_ATTEMPTS)):
             try:
                 return step()
             except ClusterError:
-                if not tries_left or self._stopping.wait(RETRY_S):
+                if not tries_left or self._stopping.wait(RETRY_INTERVAL_S):
                     raise
         raise AssertionError("unreachable")
 
-    def _report(self, more: int, unfit: int = 0, **fields: Any) -> None:
-        done = self._state["done"] + more
+    def _report_progress(self, newly_done: int, unfit: int = 0, **fields: Any) -> None:
+        done = self._state["done"] + newly_done
         self._update(**fields, done=done, unfit=unfit, left_s=self._left_s(done + unfit, self._state["total"]))
 
 
-def unanswered() -> RequestRefused:
+def _worker_selection(only: Filter) -> _WorkerSelection:
+    selection: _WorkerSelection = {**only.selection(), "state": only.state}
+    if only.decided:
+        selection["decided"] = True
+    return selection
+
+
+def no_result_error() -> RequestRefused:
     return RequestRefused(
         Sentence("The active gateway did not report the result of the changes."), Sentence("Try again.")
     )
 
 
-def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
+def bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, ...]]:
     """Return the event for the start or end of a job: kind, severity, text, evidence. It has no row's values."""
-    n = f"{state['total' if state['under_way'] else 'done']:,}"
+    n = f"{state['total'] if state['under_way'] else state['done']:,}"
     kind, started, ended = {
         "reapply": (
             "reapplied",

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ...errors import Values
+from .api import Change, Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
     from ..catalog import SharedTable
@@ -60,10 +60,13 @@ def choose(
     return next(filter(None, labels), _listed(key or {}, key or ()))
 
 
-def name_of(row: Mapping[str, Any]) -> str:
+def name_of(change: Change) -> str:
+    return row_name(change["table_name"], change.get("label", ""), change["key"])
+
+
+def row_name(table_name: str, label: str, key: Values | None) -> str:
     """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
-    key = row["key"] or {}
-    return f"{row['table_name']} {row.get('label') or _listed(key, key)}".rstrip()
+    return f"{table_name} {label or _listed(key or {}, key or ())}".rstrip()
 
 
 def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:

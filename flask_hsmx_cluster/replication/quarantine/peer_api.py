@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from ...core.rpc.request import Arguments, PeerRequest
-from ...values import NOT_EMPTY, max_length
+from ...values import NOT_EMPTY, keeps_unknown_keys, max_length
 from ..api import Comparison
 from ..differences import Findings
 from .api import Action, Archive, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
@@ -23,14 +23,15 @@ TIMEOUT_S: Final = 20.0
 NESTED_TIMEOUT_S: Final = TIMEOUT_S / 2
 
 
+@keeps_unknown_keys
 class DatabaseSummary(TypedDict):
-    """The keys of the replicator's status that the peer reads."""
+    """The keys of the replicator's report that the peer reads."""
 
     verify: Comparison
     quarantined: Number
 
 
-class DatabaseReport(DatabaseSummary):
+class PeerReport(DatabaseSummary):
     """Versions before 0.3 keep no ``findings``."""
 
     findings: NotRequired[Findings]
@@ -60,7 +61,7 @@ class BulkArguments(Arguments):
 # -- the comparison ---------------------------------------------------------------------------------------------
 
 
-class PeerGetReport(PeerRequest[DatabaseReport], name="data_look", timeout_s=TIMEOUT_S):
+class PeerGetReport(PeerRequest[PeerReport], name="data_look", timeout_s=TIMEOUT_S):
     """The state of the comparison, and the number of changes in quarantine."""
 
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import NoReturn
+
 from ...agent.cluster import Cluster
-from ...agent.workers import ReplicatorProcess
+from ...core.rpc.dispatch import handles
 from ...core.rpc.request import PeerRequest, Reply
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
 from ...peer.rpc import PeerRPC
 from ...sentence import Sentence
+from ..process import ReplicatorProcess
+from . import api
 
 
 class Router:
@@ -60,10 +64,30 @@ class Router:
 
     def _require_shared(self) -> None:
         if not self._worker.shared:
-            raise not_shared_error()
+            raise _not_shared_error()
 
 
-def not_shared_error() -> RequestRefused:
+class NoDatabase:
+    """Answers the operator on a gateway that runs without a replicator."""
+
+    @handles(api.StartComparison)
+    @handles(api.StartRepair)
+    @handles(api.GetComparison)
+    @handles(api.ListChanges)
+    @handles(api.GetChange)
+    @handles(api.GetValue)
+    @handles(api.DiscardChanges)
+    @handles(api.ReapplyChange)
+    @handles(api.StartBulkAction)
+    @handles(api.GetBulkAction)
+    @handles(api.StopBulkAction)
+    @handles(api.ListArchives)
+    @handles(api.DeleteArchive)
+    def refuse(self) -> NoReturn:
+        raise _not_shared_error()
+
+
+def _not_shared_error() -> RequestRefused:
     return RequestRefused(
         Sentence("This gateway's database is not shared."), Sentence("Run `flask cluster database prepare` as root.")
     )

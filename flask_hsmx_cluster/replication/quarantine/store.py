@@ -43,11 +43,9 @@ from ..pgoutput import (
 from ..row_sql import Key
 from ..scope import Scope
 from . import label
-from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State
-
-Operation = Literal["insert", "update", "delete", "truncate"]
-#: Values by column, as text; a column that a change left as it was may be missing.
-Values = dict[str, str | None]
+from .api import Operation
+from .api import Values as Values
+from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State, ValueField
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
 FETCH: Final = 200
@@ -171,15 +169,6 @@ class QuarantinedRow:
     state: State
     note: str
     label: str = ""
-
-    def as_dict(self) -> dict[str, object]:
-        """Return the form for JSON."""
-        plain = dict(vars(self))
-        return plain | {
-            "batch": str(self.batch),
-            "committed_at": self.committed_at.isoformat(),
-            "kept_at": self.kept_at.isoformat(),
-        }
 
 
 def upgrade(own: Connection) -> None:
@@ -472,7 +461,7 @@ def row(own: Connection, row_id: int, longest: int | None = None) -> Quarantined
     return None if found is None else QuarantinedRow(*found)
 
 
-def piece(own: Connection, row_id: int, which: str, column: str, offset: int, most: int) -> tuple[str, int] | None:
+def piece(own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
 
     :param which: ``key``, ``new_row`` or ``old_row``.
@@ -542,7 +531,7 @@ def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone:
     :param zone: time zone of the reader; the machine's if None.
     """
     node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    name = label.name_of(vars(kept))
+    name = label.row_name(kept.table_name, kept.label, kept.key)
     when = f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
     if kept.operation == "truncate":
         return f"{name}: all rows deleted {when}"

@@ -14,8 +14,10 @@ from ..config import ReplicatorConfig
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..scope import Scope
-from . import archived_copies, store, transactions
-from .filter import VALUE_FIELDS, Filter, State
+from ...core.rpc.dispatch import handles
+from . import archived_copies, store, transactions, worker_api
+from .api import Archive, ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
+from .filter import VALUE_FIELDS, Filter
 from .store import QuarantinedRow
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
@@ -41,95 +43,99 @@ WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 
 PIECE: Final = 80_000
 
 
-def page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
-    """Return a page of rows, with counts by table and by resync.
+class _CountedList(ChangeList, ChangeCounts):
+    """A page that is not for an export."""
+
+
+def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) -> ChangeList:
+    """Return a page of changes. Unless it is for an export, it has counts by table and by resync.
 
     :param names: gateway names by node id.
     """
-    rows: list[dict[str, Any]] = []
-    size = 0
-    following = None
+    changes: list[Change] = []
+    page_bytes = 0
+    next_after = None
     labels = store.Labels(own, scope)
-    most = WHOLE_BYTES if only.whole else BRIEF_BYTES
+    max_bytes = WHOLE_BYTES if only.whole else BRIEF_BYTES
     # The extra character reveals that the database has truncated a value.
-    with closing(_entries(own, replace(only, limit=only.limit + 1), most + 1)) as entries:
-        for row, counts in entries:
-            shown = row_json(labels.add(row), names, most) | counts
-            size += len(json.dumps(shown))
-            if rows and (size > PAGE_BYTES or len(rows) == only.limit):
-                following = only.after + len(rows) if only.grouped else int(rows[-1]["id"])
+    with closing(_read_entries(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
+        for row, group in entries:
+            change = to_change(labels.add(row), names, max_bytes)
+            if group is not None:
+                change["row_changes"] = group.changes
+                change["table_rows"] = group.rows
+            page_bytes += len(json.dumps(change))
+            if changes and (page_bytes > PAGE_BYTES or len(changes) == only.limit):
+                next_after = only.after + len(changes) if only.grouped else changes[-1]["id"]
                 break
-            rows.append(shown)
-    page = {"after": following, "rows": rows}
+            changes.append(change)
     if only.whole:
-        return page
-    _add_transaction_sizes(own, rows)
-    tables = [{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))]
-    batches = [
-        {"batch": batch, "kept_at": at.isoformat(), "rows": count}
-        for batch, at, count in own.execute(_BATCHES, (only.state, only.state))
-    ]
-    return {
-        **page,
-        "total": store.count(own, only),
-        "affected": transactions.count(own, only),
-        "waiting": store.waiting(own),
-        "tables": tables,
-        "batches": batches,
-        "newest": store.newest(own),
-    }
+        return ChangeList(after=next_after, rows=changes)
+    _add_transaction_sizes(own, changes)
+    return _CountedList(
+        after=next_after,
+        rows=changes,
+        total=store.count(own, only),
+        affected=transactions.count(own, only),
+        waiting=store.waiting(own),
+        tables=[{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))],
+        batches=[
+            {"batch": batch, "kept_at": kept_at.isoformat(), "rows": count}
+            for batch, kept_at, count in own.execute(_BATCHES, (only.state, only.state))
+        ],
+        newest=store.newest(own),
+    )
 
 
-def _entries(
+def _read_entries(
     own: Connection, only: Filter, longest: int
-) -> Generator[tuple[QuarantinedRow, dict[str, int]], None, None]:
-    """Yield the changes of a list, each with the counts of its group."""
+) -> Generator[tuple[QuarantinedRow, store.Group | None], None, None]:
+    """Yield the changes of a list, each with its group if the list is grouped."""
     if not only.grouped:
         with closing(store.stream(own, only, longest)) as rows:
-            yield from ((row, {}) for row in rows)
+            yield from ((row, None) for row in rows)
         return
     for group in store.groups(own, only):
         if row := store.row(own, group.first, longest):
-            yield row, {"row_changes": group.changes, "table_rows": group.rows}
+            yield row, group
 
 
-def _add_transaction_sizes(own: Connection, rows: list[dict[str, Any]]) -> None:
-    sizes = transactions.sizes(own, [row["id"] for row in rows])
-    for row in rows:
-        row["transaction_changes"] = sizes.get(row["id"], 1)
+def _add_transaction_sizes(own: Connection, changes: list[Change]) -> None:
+    sizes = transactions.sizes(own, [change["id"] for change in changes])
+    for change in changes:
+        change["transaction_changes"] = sizes.get(change["id"], 1)
 
 
-def single(own: Connection, row_id: int, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
-    """Return one row with its values.
-
-    :raises RequestRefused: the row doesn't exist.
-    """
-    found = store.row(own, row_id, WHOLE_BYTES + 1)
-    if found is None or found.schema_name == SCHEMA:
-        raise RequestRefused(
-            Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id), Sentence("Reload the list.")
-        )
-    row = row_json(store.Labels(own, scope).add(found), names, WHOLE_BYTES)
-    _add_transaction_sizes(own, [row])
-    return row
-
-
-def row_json(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, Any]:
-    """Return a row with its description. ``shortened`` is set if values were truncated.
-
-    :param most: bytes of JSON that its values may take.
-    """
-    fields = row.as_dict()
-    values = {name: fields[name] for name in VALUE_FIELDS}
-    count = sum(len(columns) for columns in (row.key, row.new_row, row.old_row) if columns)
-    shortened = len(json.dumps(values)) > most
-    if shortened:
-        longest = max(16, most // (_WIDEST * count))
-        values = {
-            name: columns and {column: clip(value, longest) for column, value in columns.items()}
-            for name, columns in ((name, getattr(row, name)) for name in values)
-        }
-    return {**fields, **values, "shortened": shortened, "text": store.describe(row, names)}
+def to_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> Change:
+    """Return a row's JSON form, with values that take about ``max_bytes`` of JSON at most."""
+    change = Change(
+        id=row.id,
+        batch=str(row.batch),
+        source_node=row.source_node,
+        term=row.term,
+        end_lsn=row.end_lsn,
+        committed_at=row.committed_at.isoformat(),
+        kept_at=row.kept_at.isoformat(),
+        schema_name=row.schema_name,
+        table_name=row.table_name,
+        operation=row.operation,
+        key=row.key,
+        new_row=row.new_row,
+        old_row=row.old_row,
+        state=row.state,
+        note=row.note,
+        label=row.label,
+        shortened=False,
+        text=store.describe(row, names),
+    )
+    if len(json.dumps({field: change[field] for field in VALUE_FIELDS})) > max_bytes:
+        change["shortened"] = True
+        value_count = sum(len(change[field] or ()) for field in VALUE_FIELDS)
+        longest = max(16, max_bytes // (_WIDEST * value_count))
+        for field in VALUE_FIELDS:
+            if columns := change[field]:
+                change[field] = {column: clip(value, longest) for column, value in columns.items()}
+    return change
 
 
 def clip(value: str | None, longest: int) -> str | None:
@@ -138,7 +144,7 @@ def clip(value: str | None, longest: int) -> str | None:
 
 
 class QuarantineView:
-    """The worker's verbs for quarantine and archived copies.
+    """Answers the agent's requests about this gateway's quarantine and archives.
 
     :param connection: returns a connection to this gateway's database.
     """
@@ -147,76 +153,72 @@ class QuarantineView:
         self._connection = connection
         self._setup = setup
 
-    def verbs(self) -> dict[str, Callable[..., dict[str, Any]]]:
-        return {
-            "quarantine": self.page,
-            "quarantine_row": self.row,
-            "quarantine_value": self.value,
-            "quarantine_count": self.count,
-            "quarantine_transactions": self.transactions,
-            "mark_transactions": self.mark_transactions,
-            "delete_transactions": self.delete_transactions,
-            "expire_quarantine": self.expire,
-            "quarantine_ids": self.ids,
-            "mark": self.mark,
-            "aside": self.aside,
-            "drop_aside": self.drop_aside,
-        }
-
     # -- quarantine -------------------------------------------------------------------------------------------
 
-    def page(self, names: dict[str, str], **only: Any) -> dict[str, Any]:
-        return page(self._connection(), Filter(**only), names, self._setup().scope)
+    @handles(worker_api.WorkerListChanges)
+    def list_changes(self, request: worker_api.WorkerListChanges) -> ChangeList:
+        return read_page(self._connection(), request.to_filter(), request.names, self._setup().scope)
 
-    def row(self, row_id: int, names: dict[str, str]) -> dict[str, Any]:
-        return single(self._connection(), row_id, names, self._setup().scope)
+    @handles(worker_api.WorkerGetChange)
+    def get_change(self, request: worker_api.WorkerGetChange) -> Change:
+        own = self._connection()
+        row = store.row(own, request.row_id, WHOLE_BYTES + 1)
+        if row is None or row.schema_name == SCHEMA:
+            raise RequestRefused(
+                Sentence("There is no change %(row_id)s in quarantine.", row_id=request.row_id),
+                Sentence("Reload the list."),
+            )
+        change = to_change(store.Labels(own, self._setup().scope).add(row), request.names, WHOLE_BYTES)
+        _add_transaction_sizes(own, [change])
+        return change
 
-    def value(self, row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
-        """Return a part of one value of a row, and how many characters that has in all.
-
-        :raises RequestRefused: there is no such value.
-        """
-        found = store.piece(self._connection(), row_id, which, column, offset, PIECE)
-        if found is None:
+    @handles(worker_api.WorkerGetValue)
+    def get_value(self, request: worker_api.WorkerGetValue) -> ValuePart:
+        part = store.piece(self._connection(), request.row_id, request.which, request.column, request.offset, PIECE)
+        if part is None:
             raise RequestRefused(Sentence("There is no such value in quarantine."), Sentence("Reload the list."))
-        return {"text": found[0], "length": found[1]}
+        return {"text": part[0], "length": part[1]}
 
-    def count(self, **only: Any) -> dict[str, Any]:
-        return {"rows": transactions.count(self._connection(), Filter(**only))}
+    @handles(worker_api.CountChanges)
+    def count_changes(self, request: worker_api.CountChanges) -> worker_api.Count:
+        return {"rows": transactions.count(self._connection(), request.to_filter())}
 
-    def transactions(self, position: list[str] | None, **only: Any) -> dict[str, Any]:
-        """Return the next transactions, each as an id and a size, and the position after them."""
-        listed = transactions.page(self._connection(), Filter(**only), position or transactions.START)
-        return {"transactions": list(listed.sizes.items()), "position": listed.last}
+    @handles(worker_api.ListTransactions)
+    def list_transactions(self, request: worker_api.ListTransactions) -> worker_api.TransactionPage:
+        page = transactions.page(self._connection(), request.to_filter(), request.position or transactions.START)
+        return {"transactions": list(page.sizes.items()), "position": list(page.last)}
 
-    def mark_transactions(self, ids: list[int], before: State, after: State) -> dict[str, Any]:
-        return {"marked": transactions.mark(self._connection(), ids, before, after)}
+    @handles(worker_api.MarkTransactions)
+    def mark_transactions(self, request: worker_api.MarkTransactions) -> worker_api.Marked:
+        return {"marked": transactions.mark(self._connection(), request.ids, request.before, request.after)}
 
-    def delete_transactions(self, ids: list[int], state: str) -> dict[str, Any]:
-        return {"deleted": transactions.delete(self._connection(), ids, state)}
+    @handles(worker_api.DeleteTransactions)
+    def delete_transactions(self, request: worker_api.DeleteTransactions) -> worker_api.Deleted:
+        return {"deleted": transactions.delete(self._connection(), request.ids, request.state)}
 
-    def expire(self) -> dict[str, Any]:
+    @handles(worker_api.ExpireChanges)
+    def expire_changes(self) -> worker_api.Expired:
         deleted, more = transactions.expire(self._connection())
         return {"deleted": deleted, "more": more}
 
-    # -- single rows, for an agent or an active gateway on a version before 0.3 -------------------------------
+    @handles(worker_api.ListChangeIds)
+    def list_change_ids(self, request: worker_api.ListChangeIds) -> worker_api.IdList:
+        return {"ids": store.ids(self._connection(), request.to_filter())}
 
-    def ids(self, **only: Any) -> dict[str, Any]:
-        return {"ids": store.ids(self._connection(), Filter(**only))}
-
-    def mark(self, ids: list[int], before: State, after: State) -> dict[str, Any]:
-        return {"marked": store.mark(self._connection(), ids, before, after)}
+    @handles(worker_api.MarkChanges)
+    def mark_changes(self, request: worker_api.MarkChanges) -> worker_api.Marked:
+        return {"marked": store.mark(self._connection(), request.ids, request.before, request.after)}
 
     # -- archives ---------------------------------------------------------------------------------------------
 
-    def aside(self) -> dict[str, Any]:
-        """List the archives."""
+    @handles(worker_api.WorkerListArchives)
+    def list_archives(self) -> ArchiveList:
         with failures(Sentence("The archived data cannot be listed")):
             connection = self._connection()
             database = str(fetch_one(connection, "SELECT current_database()::text"))
-            return {"sets": [archive.as_dict() for archive in archived_copies.sets(connection)], "database": database}
+            return {"sets": archived_copies.sets(connection), "database": database}
 
-    def drop_aside(self, name: str) -> dict[str, Any]:
-        """Delete an archive permanently."""
+    @handles(worker_api.WorkerDeleteArchive)
+    def delete_archive(self, request: worker_api.WorkerDeleteArchive) -> Archive:
         with failures(Sentence("The archived data cannot be deleted")):
-            return archived_copies.drop(self._connection(), name).as_dict()
+            return archived_copies.drop(self._connection(), request.name)

@@ -1,0 +1,130 @@
+"""The agent's part of comparing both gateways' data. The passive gateway compares, on request and once a day."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from ... import user, values
+from ...agent.cluster import Cluster
+from ...agent.manager import Manager
+from ...agent.scheduler import Periodic
+from ...agent.store.store import NodeStore
+from ...alarms import Alarm
+from ...core.rpc.dispatch import handles
+from ...linux.clock import boot_time_s
+from ...readiness import Proof
+from ...sentence import Sentence
+from .. import worker_api
+from ..api import Comparison, ComparisonMode, DatabaseReport
+from ..differences import DifferenceMonitor
+from ..events import events_between
+from ..process import ReplicatorProcess
+from . import api, peer_api
+from .router import Router
+
+EVENTS_INTERVAL_S: Final = 1.0
+
+
+class ComparisonManager(Manager):
+    """Starts comparisons, and turns the replicator's reports into findings and events.
+
+    :param last_report: returns the replicator's last report.
+    :param when_shared: calls a function as soon as the database is shared.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        router: Router,
+        worker: ReplicatorProcess,
+        differences: DifferenceMonitor,
+        last_report: Callable[[], DatabaseReport],
+        when_shared: Callable[[Callable[[], None]], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._router = router
+        self._worker = worker
+        self._differences = differences
+        self._last_report = last_report
+        self._when_shared = when_shared
+        self._recorded_report: DatabaseReport | None = None
+        self._started_by = ""
+
+    @property
+    def shared(self) -> bool:
+        return self._worker.shared
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        self._when_shared(lambda: schedule(self.periodic_jobs()))
+
+    def periodic_jobs(self) -> Periodic:
+        return {Sentence("data: events"): (EVENTS_INTERVAL_S, self.record_events)}
+
+    def alarms(self) -> Iterable[Alarm]:
+        return list(self._differences.alarms())
+
+    def proofs(self) -> Iterable[Proof]:
+        return self._differences.proofs()
+
+    def record_events(self) -> str:
+        """Record the changes since the previous call as events, and start a comparison that is due."""
+        report = self._last_report()
+        if not report.get("following"):
+            return Sentence("no report yet")
+        previous = self._recorded_report
+        self._recorded_report = report
+        events = events_between(previous, report, self._router.peer_name()) if previous is not None else []
+        for event in events:
+            with user.acting(self._started_by if event.kind.startswith(("verif", "data_repaired")) else ""):
+                self._store.record(event.kind, event.severity, event.text, event.evidence)
+        self._differences.observe(report["verify"])
+        self._compare_if_due(report)
+        return Sentence("events: %(n)s", n=len(events))
+
+    def _compare_if_due(self, report: DatabaseReport) -> None:
+        now = boot_time_s()
+        following = self._cluster.role() == "passive" and report.get("follows") and not report["following"]["under_way"]
+        if self._differences.is_due(bool(following), now) and not report["verify"]["under_way"]:
+            self._differences.note_start(now)
+            self._start("scheduled")
+
+    # -- the operator's requests ------------------------------------------------------------------------------
+
+    @handles(api.StartComparison)
+    def start_comparison(self) -> Comparison:
+        return self._router.send_to_passive(peer_api.PeerStartComparison())
+
+    @handles(api.StartRepair)
+    def start_repair(self) -> Comparison:
+        return self._router.send_to_passive(peer_api.PeerStartRepair())
+
+    @handles(api.GetComparison)
+    def get_comparison(self) -> Comparison:
+        """Return the state of the passive gateway's comparison, and the tables that are known to differ."""
+        report = self._router.send_to_passive(peer_api.PeerGetReport())
+        if "findings" in report:
+            self._differences.merge(report["findings"])
+        return {**report["verify"], "differing_tables": list(self._differences.findings.tables)}
+
+    # -- on the gateway that serves them ----------------------------------------------------------------------
+
+    @handles(peer_api.PeerStartComparison)
+    def start_local_comparison(self) -> Comparison:
+        return self._start("requested")
+
+    @handles(peer_api.PeerStartRepair)
+    def start_local_repair(self) -> Comparison:
+        return self._start("repair")
+
+    @handles(peer_api.PeerGetReport)
+    def get_local_report(self) -> peer_api.PeerReport:
+        summary = values.read(peer_api.DatabaseSummary, self._worker.send(worker_api.GetReport()))
+        self._differences.observe(summary["verify"])
+        return {**summary, "findings": self._differences.findings}
+
+    def _start(self, mode: ComparisonMode) -> Comparison:
+        self._started_by = user.current()
+        return self._worker.send(worker_api.StartComparison(mode=mode))

@@ -1,0 +1,291 @@
+"""The agent's part of the quarantine: it counts, lists, reapplies, discards and expires changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from ... import values
+from ...agent.cluster import Cluster
+from ...agent.manager import Manager
+from ...agent.scheduler import Periodic
+from ...agent.store.store import NodeStore
+from ...alarms import Alarm
+from ...core.health.status import Status
+from ...core.rpc.dispatch import handles
+from ...core.rpc.request import unchecked_reply
+from ...errors import ClusterError, RequestRefused
+from ...peer.rpc import PeerRPC, UnreadableReply
+from ...sentence import Sentence
+from ..api import STATUS, DatabaseReport, QuarantineCount
+from ..differences import DifferenceMonitor
+from ..process import ReplicatorProcess
+from . import api, peer_api, worker_api
+from .bulk import BulkJob, bulk_event
+from .filter import RETENTION_DAYS, Filter
+from .label import name_of
+from .reapply_requests import ReapplyClient
+from .router import Router
+
+#: Interval and timeout of the requests for the peer's quarantine count and findings, s.
+PEER_POLL_INTERVAL_S: Final = 10.0
+PEER_POLL_TIMEOUT_S: Final = 5.0
+#: Interval between deletions of changes that are past their retention, s.
+EXPIRE_INTERVAL_S: Final = 3600.0
+
+
+class QuarantineManager(Manager):
+    """Passes each request to the gateway that holds the changes. There it is served, and recorded as an event.
+
+    :param last_report: returns the replicator's last report.
+    :param when_shared: calls a function as soon as the database is shared.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        rpc: PeerRPC,
+        router: Router,
+        worker: ReplicatorProcess,
+        differences: DifferenceMonitor,
+        last_report: Callable[[], DatabaseReport],
+        when_shared: Callable[[Callable[[], None]], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._rpc = rpc
+        self._router = router
+        self._worker = worker
+        self._differences = differences
+        self._last_report = last_report
+        self._when_shared = when_shared
+        self._peer_waiting: dict[str, int] = {}  # by node id, so that a new peer starts without a count
+        self._active_gateway = ReapplyClient(router, worker)
+        self._bulk = BulkJob(worker, self._active_gateway, lambda state: store.record(*bulk_event(state)))
+
+    # -- jobs and status --------------------------------------------------------------------------------------
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        self._when_shared(lambda: schedule(self.periodic_jobs()))
+
+    def periodic_jobs(self) -> Periodic:
+        return {
+            Sentence("data: other gateway"): (PEER_POLL_INTERVAL_S, self.poll_peer),
+            Sentence("data: quarantine"): (EXPIRE_INTERVAL_S, self.expire),
+        }
+
+    def poll_peer(self) -> str:
+        """Fetch the number of changes that wait in the peer's quarantine, and what its comparisons have found."""
+        self._differences.maintain()
+        peer = self._cluster.peer()
+        if peer is None or not self._worker.shared:
+            self._peer_waiting = {}
+            return Sentence("no other gateway") if self._worker.shared else Sentence("the database is not shared")
+        try:
+            report = self._rpc.send(peer_api.PeerGetReport(), PEER_POLL_TIMEOUT_S)
+        except ClusterError as error:
+            return error.message
+        self._peer_waiting = {peer.node_id: report["quarantined"]}
+        if "findings" in report:
+            self._differences.merge(report["findings"])
+        return Sentence("Now in quarantine: %(n)s", n=report["quarantined"])
+
+    def expire(self) -> str:
+        """Delete the changes that are past their retention, and finish what an interrupted action has left."""
+        deleted = 0
+        more = self._worker.shared and bool(self._last_report())
+        while more:
+            try:
+                reply = self._worker.send(worker_api.ExpireChanges())
+            except ClusterError as error:  # the database's own alarms report that
+                return error.message
+            deleted += reply["deleted"]
+            more = reply["more"]
+        text = Sentence(
+            "Changes deleted from quarantine %(days)s days after they were applied or discarded: %(n)s",
+            days=RETENTION_DAYS,
+            n=f"{deleted:,}",
+        )
+        if deleted:
+            self._store.record("quarantine_deleted", "info", text)
+        if self._worker.shared and not self._bulk.under_way():
+            self._mark_reapplied()
+        if self._worker.shared and self._cluster.role() == "active":
+            self._active_gateway.end_reapply()
+        return text
+
+    def waiting_counts(self) -> list[QuarantineCount]:
+        """Return for each gateway how many changes wait in its quarantine."""
+        waiting = {**self._peer_waiting, self._cluster.node_id: self._last_report().get("quarantined")}
+        return [
+            {"node": node_id, "name": name, "waiting": waiting.get(node_id)}
+            for node_id, name in self._router.gateway_names().items()
+        ]
+
+    def amend_status(self, status: Status) -> None:
+        if data := STATUS.of(status):
+            data["quarantine"] = self.waiting_counts()
+
+    def alarms(self) -> list[Alarm]:
+        return [
+            Alarm(
+                f"quarantine_{gateway['node'][:8]}",
+                "warning",
+                Sentence(
+                    "Changes in quarantine on %(name)s: %(n)s. They never reached the other gateway.",
+                    name=gateway["name"],
+                    n=f"{gateway['waiting']:,}",
+                ),
+                Sentence("Open the Quarantine page, then apply each change again or discard it."),
+            )
+            for gateway in self.waiting_counts()
+            if gateway["waiting"]
+        ]
+
+    # -- reading ----------------------------------------------------------------------------------------------
+
+    @handles(api.ListChanges)
+    def list_changes(self, request: api.ListChanges) -> api.ChangePage:
+        only = Filter(**request.to_json())
+        page = self._router.send_to(only.node, peer_api.PeerListChanges(**only.page_arguments()))
+        if not only.whole and not self._router.is_local(only.node):
+            try:
+                self._peer_waiting = {only.node: values.read(api.ChangeCounts, page)["waiting"]}
+            except ValueError:
+                raise UnreadableReply() from None
+        # The declared reply is that of REST, which offers no page without counts.
+        return unchecked_reply(request, {**page, "node": only.node or self._cluster.node_id})
+
+    @handles(peer_api.PeerListChanges)
+    def list_local_changes(self, request: peer_api.PeerListChanges) -> api.ChangeList:
+        arguments = Filter(**request.to_json()).page_arguments()
+        arguments["limit"] = min(max(1, request.limit), api.MAX_ROWS)
+        return self._worker.send(worker_api.WorkerListChanges(names=self._router.gateway_names(), **arguments))
+
+    @handles(api.GetChange)
+    def get_change(self, request: api.GetChange) -> api.Change:
+        return self._router.send_to(request.node, peer_api.PeerGetChange(row_id=request.row_id))
+
+    @handles(peer_api.PeerGetChange)
+    def get_local_change(self, request: peer_api.PeerGetChange | peer_api.PeerReapplyChange) -> api.Change:
+        return self._worker.send(worker_api.WorkerGetChange(row_id=request.row_id, names=self._router.gateway_names()))
+
+    @handles(api.GetValue)
+    def get_value(self, request: api.GetValue) -> api.ValuePart:
+        return self._router.send_to(
+            request.node,
+            peer_api.PeerGetValue(
+                row_id=request.row_id, which=request.which, column=request.column, offset=request.offset
+            ),
+        )
+
+    @handles(peer_api.PeerGetValue)
+    def get_local_value(self, request: peer_api.PeerGetValue) -> api.ValuePart:
+        return self._worker.send(worker_api.WorkerGetValue(**request.to_json()))
+
+    # -- discarding and reapplying ----------------------------------------------------------------------------
+
+    @handles(api.DiscardChanges)
+    def discard_changes(self, request: api.DiscardChanges) -> api.Discarded:
+        return self._router.send_to(request.node, peer_api.PeerDiscardChanges(ids=request.ids))
+
+    @handles(peer_api.PeerDiscardChanges)
+    def discard_local_changes(self, request: peer_api.PeerDiscardChanges) -> api.Discarded:
+        self._mark_reapplied()
+        marked = self._worker.send(worker_api.MarkTransactions(ids=request.ids, before="kept", after="discarded"))
+        if discarded := marked["marked"]:
+            text = Sentence("Quarantined changes discarded: %(n)s", n=f"{discarded:,}")
+            self._store.record("discarded", "info", text)
+        return {"discarded": discarded}
+
+    @handles(api.ReapplyChange)
+    def reapply_change(self, request: api.ReapplyChange) -> api.Reapplied:
+        return self._router.send_to(
+            request.node,
+            peer_api.PeerReapplyChange(row_id=request.row_id, overwrite=request.overwrite, seen=request.seen),
+        )
+
+    @handles(peer_api.PeerReapplyChange)
+    def reapply_local_change(self, request: peer_api.PeerReapplyChange) -> api.Reapplied:
+        change = self.get_local_change(request)
+        size = self._active_gateway.reapply_change(request)
+        if size is None:
+            self._bulk.begin("reapply", Filter(ids=[request.row_id]))
+            raise RequestRefused(
+                Sentence("This transaction takes long, and goes on as a bulk action."),
+                Sentence("The Quarantine page shows its result."),
+            )
+        # Whoever may view reads the events, so they name no row.
+        text = Sentence(
+            "Quarantined change %(id)s to the table %(table)s was applied again on the active gateway",
+            id=request.row_id,
+            table=change["table_name"],
+        )
+        evidence = [Sentence("Changes in its transaction: %(n)s", n=f"{size:,}")] if size > 1 else []
+        evidence += [Sentence("The current row was overwritten")] if request.overwrite else []
+        self._store.record("reapplied", "info", text, tuple(evidence))
+        return {"made": True, "name": name_of(change), "changes": size}
+
+    def _mark_reapplied(self) -> None:
+        """Mark what an interrupted action has applied, so that no change counts as discarded while it is in effect."""
+        with suppress(ClusterError):  # discarding must work without an active gateway
+            if marked := self._active_gateway.mark_reapplied():
+                text = Sentence("Quarantined changes applied again: %(n)s", n=f"{marked:,}")
+                self._store.record("reapplied", "info", text)
+
+    # -- bulk actions -----------------------------------------------------------------------------------------
+
+    @handles(api.StartBulkAction)
+    def start_bulk_action(self, request: api.StartBulkAction) -> api.BulkState:
+        only = Filter(
+            table=request.table, batch=request.batch, ids=request.ids or (), upto=request.upto or 0, row=request.row
+        )
+        _require_bounded(only)
+        selection = only.selection()
+        if request.action == "delete":
+            selection["state"] = request.state
+        elif request.state not in ("", api.TRANSITIONS[request.action].before):
+            raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
+        is_narrow = "row" in selection or "state" in selection
+        declaration = peer_api.PeerStartNarrowBulkAction if is_narrow else peer_api.PeerStartBulkAction
+        return self._router.send_to(request.node, declaration(action=request.action, only=selection))
+
+    @handles(peer_api.PeerStartBulkAction)
+    @handles(peer_api.PeerStartNarrowBulkAction)
+    def start_local_bulk_action(self, request: peer_api.BulkArguments) -> api.BulkState:
+        only = Filter(**request.only)
+        _require_bounded(only)
+        if request.action == "discard":
+            self._mark_reapplied()
+        return self._bulk.begin(request.action, only)
+
+    @handles(api.GetBulkAction)
+    def get_bulk_action(self, request: api.GetBulkAction) -> api.BulkState:
+        return self._router.send_to(request.node, peer_api.PeerGetBulkAction())
+
+    @handles(peer_api.PeerGetBulkAction)
+    def get_local_bulk_action(self) -> api.BulkState:
+        return self._bulk.state()
+
+    @handles(api.StopBulkAction)
+    def stop_bulk_action(self, request: api.StopBulkAction) -> api.BulkState:
+        return self._router.send_to(request.node, peer_api.PeerStopBulkAction())
+
+    @handles(peer_api.PeerStopBulkAction)
+    def stop_local_bulk_action(self) -> api.BulkState:
+        return self._bulk.stop()
+
+
+def _require_bounded(only: Filter) -> None:
+    """A bulk action needs ``ids`` or ``upto``, or it would take changes that nobody has seen."""
+    if only.ids and (only.table or only.batch or only.row):
+        raise RequestRefused(
+            Sentence("Changes cannot be selected both by id and by a filter."), Sentence("Leave out one of the two.")
+        )
+    if not only.ids and not only.upto:
+        raise RequestRefused(
+            Sentence("No change was selected."),
+            Sentence("Pass the ids of the changes, or pass the newest id that you have seen as `upto`."),
+        )
