@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
+from typing import NotRequired, TypedDict
 
-from .alarms import PLANNED, Alarm
+from .alarms import PLANNED
+from .core.health.status import AlarmStatus, PathStatus, PeerStatus, RoleStatus
+from .pppoe.api import ConnectionStatus
 from .sentence import Sentence
-from .values import Json
+from .services.api import GuestCheckStatus, ServicesStatus
 
 _PEER = "peer_"
 _ABSENCE = ("hold", "peer", "restart")
@@ -50,7 +53,7 @@ THREATS = (
     *("clone", "terms", "replaced", "settings_conflict", "rehearsal", "hold", "peer"),
 )
 #: What the active gateway reports because of the one in maintenance.
-_ECHOES = ("peer_data_behind", "peer_table_missing", "peer_column_missing")
+_PEER_REPORTS_OF_MAINTENANCE = ("peer_data_behind", "peer_table_missing", "peer_column_missing")
 #: What maintenance causes on the active gateway, besides the reports of the other gateway's alarms.
 PEER_MAINTENANCE = (
     *("peer", "restart", "path_*", "loss_*", "mtu_*", "degraded", "data_behind", "scopes_differ"),
@@ -58,12 +61,24 @@ PEER_MAINTENANCE = (
 )
 
 
-def fold(alarms: Sequence[Json], status: Json) -> list[Json]:
+class NamedRole(RoleStatus):
+    name: str
+
+
+class AlarmContext(TypedDict):
+    """The part of the status that the rules read."""
+
+    node: NamedRole
+    peer: PeerStatus | None
+    paths: list[PathStatus]
+    services: NotRequired[ServicesStatus | None]
+    pppoe: NotRequired[list[ConnectionStatus]]
+
+
+def fold(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with the key of its root cause as ``cause``; None if it follows from no other.
 
     An alarm never hides under a milder one, unless that is planned. Maintenance is listed while it explains any.
-
-    :param status: has ``node``, ``peer`` and ``paths``, and may have ``services`` and ``pppoe``.
     """
     alarms = _expect_resync(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -75,7 +90,7 @@ def fold(alarms: Sequence[Json], status: Json) -> list[Json]:
     return [{**alarm, "cause": _find_root(alarm["key"], direct)} for alarm in alarms]
 
 
-def _expect_resync(alarms: Sequence[Json], status: Json) -> Sequence[Json]:
+def _expect_resync(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
     """A passive gateway's restored database is unusable until its resync. That needs nobody, so it is a warning."""
     key = _PEER + "database" if status["node"]["role"] == "active" else "database"
     if not any(alarm["key"] == f"{key}_restored" for alarm in alarms):
@@ -93,7 +108,7 @@ def _find_root(key: str, direct: Mapping[str, str | None]) -> str | None:
     return chain[-1] if len(chain) > 1 else None
 
 
-def _find_cause(alarm: Json, by_key: Mapping[str, Json], status: Json) -> str | None:
+def _find_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
     key = alarm["key"]
     for candidate in (*_listed_causes(key), *_port_causes(key, status), *_cable_causes(key, status["paths"])):
         cause = by_key.get(candidate)
@@ -109,89 +124,91 @@ def _listed_causes(key: str) -> Iterator[str]:
         if fnmatchcase(key, pattern):
             yield from causes
         elif fnmatchcase(key, _PEER + pattern):
-            yield from (_seen_by_peer(cause) for cause in causes if cause not in _ABSENCE)
+            yield from (_key_on_peer(cause) for cause in causes if cause not in _ABSENCE)
 
 
-def _seen_by_peer(key: str) -> str:
+def _key_on_peer(key: str) -> str:
     return key.removeprefix(_PEER) if key.startswith(_PEER) else _PEER + key
 
 
-def _port_causes(key: str, status: Json) -> Iterator[str]:
+def _port_causes(key: str, status: AlarmContext) -> Iterator[str]:
     """Yield the faults of the interface or check that an alarm is about."""
     kind, _, name = key.partition("_")
     if kind in PORT_FAULTS:
-        yield from _on_port(PORT_FAULTS[: PORT_FAULTS.index(kind)], name)
+        yield from _keys_for_port(PORT_FAULTS[: PORT_FAULTS.index(kind)], name)
     elif key.startswith("own_address_"):
-        yield from _on_port(("missing", "enslaved", "sysctl"), key.removeprefix("own_address_"))
+        yield from _keys_for_port(("missing", "enslaved", "sysctl"), key.removeprefix("own_address_"))
     elif kind == "advertise":
-        yield from _on_port((*_DEAD_PORT, "sysctl"), name)
+        yield from _keys_for_port((*_DEAD_PORT, "sysctl"), name)
     elif kind in ("path", "loss", "mtu"):
         yield from _link_causes(kind, name, status["paths"])
     elif kind in ("guests", "standby"):
-        yield from _guest_check_causes(name, (status.get("services") or {}).get("guest_checks", ()))
+        services = status.get("services")
+        yield from _guest_check_causes(name, services.get("guest_checks", ()) if services else ())
     elif kind == "pppoe":
-        yield from _on_port(_DEAD_PORT, _port_of(name, status.get("pppoe", ())))
+        yield from _keys_for_port(_DEAD_PORT, _port_of(name, status.get("pppoe", ())))
 
 
-def _guest_check_causes(name: str, checks: Sequence[Json]) -> Iterator[str]:
+def _guest_check_causes(name: str, checks: Sequence[GuestCheckStatus]) -> Iterator[str]:
     for check in (check for check in checks if check["name"] == name):
-        yield from _on_port(_DEAD_PORT, check["port"])
+        yield from _keys_for_port(_DEAD_PORT, check["port"])
         if check.get("kind") == "portal":
             yield from _DATABASE_DOWN
         elif check.get("kind") == "uplink":
-            yield from _on_port(("unreachable", "uplink"), check["port"])
+            yield from _keys_for_port(("unreachable", "uplink"), check["port"])
 
 
-def _link_causes(kind: str, name: str, paths: Sequence[Json]) -> Iterator[str]:
+def _link_causes(kind: str, name: str, paths: Sequence[PathStatus]) -> Iterator[str]:
     """Several paths may share a cable. The first one speaks for it."""
     port = _port_of(name, paths)
-    yield from _on_port((*_DEAD_PORT, "peer_carrier", "peer_unseen"), port)
+    yield from _keys_for_port((*_DEAD_PORT, "peer_carrier", "peer_unseen"), port)
     names = [path["name"] for path in paths if path["port"] == port]
     earlier = names[: names.index(name)] if name in names else []
     yield from (f"path_{other}" for other in (earlier if kind == "path" else names))
     yield from (f"{kind}_{other}" for other in earlier)
 
 
-def _cable_causes(key: str, paths: Sequence[Json]) -> Iterator[str]:
+def _cable_causes(key: str, paths: Sequence[PathStatus]) -> Iterator[str]:
     is_cut = all(path["state"] == "down" for path in paths if path["kind"] in ("sync", "backup"))
     if is_cut and _matches(key.removeprefix(_PEER), NEEDS_CABLE):
         yield "path_sync"
 
 
-def _on_port(kinds: Sequence[str], port: str) -> list[str]:
+def _keys_for_port(kinds: Sequence[str], port: str) -> list[str]:
     return [f"{kind}_{port}" for kind in kinds]
 
 
-def _port_of(name: str, rows: Sequence[Json]) -> str:
+def _port_of(name: str, rows: Sequence[PathStatus | ConnectionStatus]) -> str:
     return next((row["port"] for row in rows if row["name"] == name), "")
 
 
-def _is_due_to_maintenance(key: str, status: Json) -> bool:
+def _is_due_to_maintenance(key: str, status: AlarmContext) -> bool:
     """Maintenance explains an alarm only while the other gateway serves."""
     node = status["node"]
     peer = status["peer"]
     if peer is None or (node["role"] == "active") == (peer["role"] == "active"):
         return False
     if peer["role"] == "active":
-        return node["maintenance_left_s"] is not None and _may_come_from_work(key)
-    is_reported = key.startswith(_PEER) and _may_come_from_work(key.removeprefix(_PEER))
+        return node["maintenance_left_s"] is not None and _may_result_from_maintenance(key)
+    is_reported = key.startswith(_PEER) and _may_result_from_maintenance(key.removeprefix(_PEER))
     return bool(peer.get("maintenance")) and (is_reported or _matches(key, PEER_MAINTENANCE))
 
 
-def _may_come_from_work(key: str) -> bool:
-    return key in _ECHOES if key.startswith(_PEER) else not _matches(key, THREATS)
+def _may_result_from_maintenance(key: str) -> bool:
+    return key in _PEER_REPORTS_OF_MAINTENANCE if key.startswith(_PEER) else not _matches(key, THREATS)
 
 
 def _matches(key: str, patterns: Sequence[str]) -> bool:
     return any(fnmatchcase(key, pattern) for pattern in patterns)
 
 
-def _maintenance_alarm(status: Json, since_s: float) -> Json:
-    gateway = status["peer"] if status["node"]["role"] == "active" else status["node"]
-    alarm = Alarm(
-        "maintenance",
-        "warning",
-        Sentence("%(name)s is in maintenance.", name=gateway["name"]),
-        Sentence("Finish the work there. The alarms that follow from it are sent only if they outlast it."),
-    )
-    return {**alarm.as_dict(), "since_s": since_s}
+def _maintenance_alarm(status: AlarmContext, since_s: float) -> AlarmStatus:
+    node = status["node"]
+    name = status["peer"]["name"] if status["peer"] and node["role"] == "active" else node["name"]
+    return {
+        "key": "maintenance",
+        "severity": "warning",
+        "text": Sentence("%(name)s is in maintenance.", name=name),
+        "remedy": Sentence("Finish the work there. The alarms that follow from it are sent only if they outlast it."),
+        "since_s": since_s,
+    }

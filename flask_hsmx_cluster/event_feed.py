@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from .core.health.events import EventJson
+from .core.node.api import ListEvents
 from .core.rpc.client import ControlClient
-from .values import Json
 
 
 class EventFeed:
@@ -12,12 +13,12 @@ class EventFeed:
     def __init__(self, client: ControlClient, page_size: int) -> None:
         self._client = client
         self._page_size = page_size
-        self._last: Json | None = None  # the event that the last cursor stands for
+        self._last: EventJson | None = None  # the event that the last cursor stands for
 
-    def read(self, after: int | None) -> tuple[list[Json], int]:
+    def read(self, after: int | None) -> tuple[list[EventJson], int]:
         """Return the events after a cursor, oldest first, and the next cursor. None starts at the newest event."""
         if after is None:
-            return [], self._advance(self._client.call("events", limit=1)["events"])
+            return [], self._advance(self._client.send(ListEvents(limit=1))["events"])
         recorded_at = self._last["at"] if self._last and self._last["id"] == after else ""
         events = self._events_from(after)
         reused = any(event["id"] == after and recorded_at not in ("", event["at"]) for event in events)
@@ -28,15 +29,15 @@ class EventFeed:
             unread = [event for event in events if event["at"] > recorded_at]
         return unread[::-1], self._advance(events)
 
-    def _advance(self, events: list[Json]) -> int:
+    def _advance(self, events: list[EventJson]) -> int:
         self._last = events[0] if events else None
-        return int(events[0]["id"]) if events else 0
+        return events[0]["id"] if events else 0
 
-    def _events_from(self, first_id: int) -> list[Json]:
+    def _events_from(self, first_id: int) -> list[EventJson]:
         """Return the events with this id or a higher one, newest first."""
-        events: list[Json] = []
+        events: list[EventJson] = []
         before = None
-        while page := self._client.call("events", limit=self._page_size, before=before)["events"]:
+        while page := self._client.send(ListEvents(limit=self._page_size, before=before))["events"]:
             events += [event for event in page if event["id"] >= first_id]
             before = page[-1]["id"]
             if before <= max(first_id, 1):

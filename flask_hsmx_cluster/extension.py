@@ -191,8 +191,8 @@ class HSMXCluster:
         """
 
         def register(function: HookFunction) -> HookFunction:
-            word = name or getattr(function, "__name__", "")
-            self._hooks.append(Registered(function, Hook(word, step, order, limit_s, number=len(self._hooks))))
+            hook_name = name or getattr(function, "__name__", "")
+            self._hooks.append(Registered(function, Hook(hook_name, step, order, limit_s, number=len(self._hooks))))
             return function
 
         return register
@@ -319,7 +319,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,
-        services=_services(app_state, hook_runner),
+        services=_services_json(app_state, hook_runner),
         pppd=str(config.pppd),
         own_addresses=config.own_addresses,
         firewall=config.firewall,
@@ -329,7 +329,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     )
 
 
-def _services(app_state: _State, hook_runner: Sequence[str]) -> str:
+def _services_json(app_state: _State, hook_runner: Sequence[str]) -> str:
     """Return services, hooks and checks as JSON; empty if there are none."""
     registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
@@ -338,10 +338,10 @@ def _services(app_state: _State, hook_runner: Sequence[str]) -> str:
     hooks = [entry for entry in registered if isinstance(entry, Hook)]
     checks = [entry for entry in registered if isinstance(entry, Check)]
     config = app_state.config
-    stated = ServicesConfig(
+    services = ServicesConfig(
         config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
     )
-    return stated.to_json() if stated else ""
+    return services.to_json() if services else ""
 
 
 def _path_of(view: str) -> str:
@@ -370,10 +370,10 @@ def _flask_login_user() -> str | None:
     flask_login = sys.modules.get("flask_login")
     if flask_login is None or not hasattr(current_app, "login_manager"):
         return None
-    present = flask_login.current_user
-    if not getattr(present, "is_authenticated", False):
+    current_user = flask_login.current_user
+    if not getattr(current_user, "is_authenticated", False):
         return None
-    names = (getattr(present, attribute, None) for attribute in ("username", "name", "email", "id"))
+    names = (getattr(current_user, attribute, None) for attribute in ("username", "name", "email", "id"))
     return next((str(name) for name in names if name), None)
 
 

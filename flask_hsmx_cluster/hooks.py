@@ -12,7 +12,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, NoReturn
+from typing import Literal, NoReturn, TypedDict
 
 from flask import Flask
 
@@ -58,6 +58,22 @@ class Registered:
     stated: Hook | Check
 
 
+class _RoleChangeJson(TypedDict):
+    step: Step
+    role: Literal["active", "passive"]
+    reason: str
+    term: int
+
+
+class _Call(TypedDict):
+    """``number`` is the index of the function. ``told`` is the argument of a hook; a check has none."""
+
+    id: int
+    number: int
+    limit_s: float
+    told: _RoleChangeJson | None
+
+
 class HookRunner:
     """Runs each callable in a forked process, which the kernel ends at its time limit.
 
@@ -68,31 +84,31 @@ class HookRunner:
         self._app = app
         self._registered = registered
         self._connection = connection
-        self._under_way: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
+        self._running: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
 
     def serve(self) -> None:
         """Serve until the connection is closed. The first message says that the app is loaded."""
-        self._answer(0, "")
+        self._reply(0, "")
         while True:
-            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._under_way else None)
+            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
             self._reap()
             if not ready:
                 continue
             if not (data := self._connection.recv(65536)):
                 break
             message = json.loads(data)
-            process = os.fork()
-            if process == 0:
+            pid = os.fork()
+            if pid == 0:
                 try:
                     self._call(message)
                 finally:  # the child must never return into this loop
                     os._exit(1)
-            self._under_way[process] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
-        for process in self._under_way:
+            self._running[pid] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
+        for pid in self._running:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(process, signal.SIGKILL)
+                os.kill(pid, signal.SIGKILL)
 
-    def _call(self, message: dict[str, Any]) -> NoReturn:
+    def _call(self, message: _Call) -> NoReturn:
         os.setsid()
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
@@ -109,24 +125,24 @@ class HookRunner:
             # The firmware's own code failed: its developer needs the exception's name.
             detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
             error = Sentence("it raised an exception (%(detail)s)", detail=detail)
-        self._answer(message["id"], error)
+        self._reply(message["id"], error)
         os._exit(0)
 
     def _reap(self) -> None:
         """Reap children, and answer for those that exited without an answer."""
-        for process, (number, until) in list(self._under_way.items()):
-            if late := time.monotonic() > until:  # the callable has disabled SIGALRM
-                os.kill(process, signal.SIGKILL)
-            ended, status = os.waitpid(process, os.WNOHANG)
+        for pid, (call_id, deadline) in list(self._running.items()):
+            if is_overdue := time.monotonic() > deadline:  # the callable has disabled SIGALRM
+                os.kill(pid, signal.SIGKILL)
+            ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
-                del self._under_way[process]
+                del self._running[pid]
                 code = os.waitstatus_to_exitcode(status)
-                if late or code == -signal.SIGALRM:
+                if is_overdue or code == -signal.SIGALRM:
                     with contextlib.suppress(ProcessLookupError):
-                        os.killpg(process, signal.SIGKILL)  # its children too
-                    self._answer(number, Sentence("it exceeded its time limit and was stopped"))
+                        os.killpg(pid, signal.SIGKILL)  # its children too
+                    self._reply(call_id, Sentence("it exceeded its time limit and was stopped"))
                 elif code:
-                    self._answer(number, Sentence("its process exited with status %(code)s", code=code))
+                    self._reply(call_id, Sentence("its process exited with status %(code)s", code=code))
 
-    def _answer(self, number: int, error: str) -> None:
-        self._connection.send(json.dumps(with_keys({"id": number, "error": error})).encode())
+    def _reply(self, call_id: int, error: str) -> None:
+        self._connection.send(json.dumps(with_keys({"id": call_id, "error": error})).encode())

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import Literal
 
+from .core.node.api import GetStatus
 from .core.rpc.client import ControlClient
 from .errors import ClusterError, RequestRefused
 from .linux.clock import boot_time_s
@@ -50,7 +51,7 @@ class RoleCache:
     def _fetch(self) -> Role:
         for _ in range(BUSY_RETRIES):
             try:
-                status = self._client.call("status")
+                status = self._client.send(GetStatus())
             except RequestRefused:  # only a busy agent refuses its status
                 time.sleep(BUSY_RETRY_INTERVAL_S)
                 continue

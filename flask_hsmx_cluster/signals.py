@@ -95,6 +95,6 @@ def send_event(sender: Any, event: Mapping[str, Any]) -> None:
     """Send the signals of one event."""
     keywords = {name: event[name] for name in _EVENT_KEYWORDS if name in event}
     event_recorded.send(sender, **keywords)
-    own = BY_KIND.get(event["kind"])
-    if own is not None:
-        own.send(sender, **keywords)
+    specific_signal = BY_KIND.get(event["kind"])
+    if specific_signal is not None:
+        specific_signal.send(sender, **keywords)

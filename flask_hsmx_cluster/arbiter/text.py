@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from ..services.text import Row
-from ..text import status as words
+from ..core.health.status import Status
+from ..core.health.text import Row, peer_name
+from ..core.i18n.formats import format_duration
 from ..translate import gettext as _
+from .api import STATUS
 
 
-def describe(status: dict[str, Any]) -> Row | None:
+def describe(status: Status) -> Row | None:
     """Return the arbiter's status row; None without an arbiter or a cluster."""
-    arbiter = status.get("arbiter")
+    arbiter = STATUS.of(status)
     if arbiter is None or status["cluster"] is None:
         return None
     name = _("Arbiter")
-    since = words.duration(arbiter["since_s"])
-    peer = (status["peer"] or {}).get("name", "")
+    since = format_duration(arbiter["since_s"])
+    peer = peer_name(status)
     if arbiter["word"] == "granted":
         return Row(
             "warn", name, _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer)

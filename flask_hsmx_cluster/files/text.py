@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
+from ..core.health.status import Status
+from ..core.health.text import SIGNS, Kind, Row
+from ..core.i18n.formats import format_size
 from ..sentence import joined
-from ..services.text import Row
-from ..text import status as words
-from ..text.status import SIGNS, Kind
 from ..translate import gettext as _
 from ..translate import ngettext, number
+from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 
 @dataclass(frozen=True)
-class Question:
+class DeletionQuestion:
     """Deletions that await approval.
 
     :param name: the tree's name; ``text``: the question; ``examples``: some of the affected paths.
@@ -27,7 +27,7 @@ class Question:
 
 
 @dataclass(frozen=True)
-class FilesWords:
+class FilesSummary:
     """The status of file replication as text.
 
     :param remedy: what to do; may be empty.
@@ -40,7 +40,7 @@ class FilesWords:
     text: str
     remedy: str
     rows: tuple[Row, ...]
-    questions: tuple[Question, ...]
+    questions: tuple[DeletionQuestion, ...]
     done: int | None
     total: int
     progress: str
@@ -51,30 +51,29 @@ class FilesWords:
         return SIGNS[self.kind]
 
 
-def describe(status: dict[str, Any]) -> FilesWords | None:
+def describe(status: Status) -> FilesSummary | None:
     """Return the status texts; None if no files are declared, or there is no peer."""
-    files = status.get("files")
+    files = STATUS.of(status)
     if files is None or status["cluster"] is None or status["peer"] is None:
         return None
     peer = status["peer"]["name"]
     trees = files["trees"]
-    kind, text, remedy = _headline(files, peer)
-    progress = files["progress"] or {}
-    known = bool(progress.get("of_files"))
-    return FilesWords(
+    kind, text, remedy = _describe_headline(files, peer)
+    progress = files["progress"]
+    return FilesSummary(
         kind,
         text,
         remedy,
-        tuple(_row(tree, peer) for tree in trees),
-        tuple(_questions(trees, peer)),
+        tuple(_describe_tree(tree, peer) for tree in trees),
+        tuple(_list_questions(trees, peer)),
         progress["files"] if progress else None,
-        progress.get("of_files", 0),
-        _progress(progress) if known else "",
+        progress["of_files"] if progress else 0,
+        _describe_progress(progress) if progress and progress["of_files"] else "",
         files["role"] == "passive",
     )
 
 
-def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
+def _describe_headline(files: FilesStatus, peer: str) -> tuple[Kind, str, str]:
     states = {tree["state"] for tree in files["trees"]}
     if files["problem"]:
         return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
@@ -99,8 +98,8 @@ def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
     return "info", _("The files of both gateways are being compared."), ""
 
 
-def _row(tree: dict[str, Any], peer: str) -> Row:
-    count = ngettext("%(n)s file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=words.size(tree["size"]))
+def _describe_tree(tree: TreeStatus, peer: str) -> Row:
+    count = ngettext("%(n)s file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=format_size(tree["size"]))
     state = tree["state"]
     by_state: dict[str, tuple[Kind, str]] = {
         "synchronised": ("ok", _("%(count)s, identical on %(peer)s", count=count, peer=peer)),
@@ -131,7 +130,7 @@ def _row(tree: dict[str, Any], peer: str) -> Row:
     return Row(kind, tree["name"], text)
 
 
-def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
+def _list_questions(trees: list[TreeStatus], peer: str) -> Iterator[DeletionQuestion]:
     for tree in trees:
         if tree["asks"] and tree["state"] != "asks_there":
             text = _(
@@ -143,15 +142,20 @@ def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
                 all=number(tree["of"]),
                 name=tree["name"],
             )
-            yield Question(tree["name"], text, tuple(tree["examples"]))
+            yield DeletionQuestion(tree["name"], text, tuple(tree["examples"]))
 
 
-def _progress(progress: dict[str, Any]) -> str:
+def _describe_progress(progress: CopyProgress) -> str:
     return _(
         "%(name)s: %(done)s of %(all)s files, %(bytes)s of %(of)s",
         name=progress["tree"],
         done=number(progress["files"]),
         all=number(progress["of_files"]),
-        bytes=words.size(progress["size"]),
-        of=words.size(progress["of_size"]),
+        bytes=format_size(progress["size"]),
+        of=format_size(progress["of_size"]),
     )
+
+
+# Former names.
+FilesWords = FilesSummary
+Question = DeletionQuestion

@@ -5,6 +5,7 @@ from __future__ import annotations
 from flask import Blueprint, redirect, url_for
 
 from ..core.health.status import Status
+from ..core.node.api import GetStatus
 from ..core.web.state import state
 from ..core.web.status_parts import add_status_context, add_status_parts
 from ..sentence import Sentence
@@ -13,9 +14,9 @@ from ..translate import number
 from ..web import forms
 from ..web.access import needs
 from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, call, demand, page, show_message
+from ..web.page import Answer, demand, page, send, show_message
 from . import text
-from .api import STATUS
+from .api import STATUS, AllowDeletions, SyncFiles
 from .config import Files
 
 
@@ -40,14 +41,14 @@ def _has_files(status: Status | None) -> bool:
 @needs("view")
 def files() -> Answer:
     """Show the status of file replication."""
-    return page("files", status=call("status"))
+    return page("files", status=send(GetStatus()))
 
 
 @needs("administer")
 def sync_files() -> Answer:
     """Start a full pass over the files."""
     demand(forms.ActionForm())
-    call("files_sync")
+    send(SyncFiles())
     show_message(_("All files are being compared now."), "info")
     return redirect(url_for(".files"), 303)
 
@@ -56,6 +57,6 @@ def sync_files() -> Answer:
 def allow_deletions(name: str) -> Answer:
     """Approve pending deletions."""
     demand(forms.ActionForm())
-    answer = call("files_allow", tree=name)
-    show_message(_("Deletions approved: %(n)s.", n=number(answer["allowed"])))
+    result = send(AllowDeletions(tree=name))
+    show_message(_("Deletions approved: %(n)s.", n=number(result["allowed"])))
     return redirect(url_for(".files"), 303)

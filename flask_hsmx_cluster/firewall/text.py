@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..translate import gettext as _
+from .api import FirewallReport
+from .rules import RuleJson, ServiceJson
 
 
-def use(rule: dict[str, Any]) -> str:
+def describe_use(rule: ServiceJson) -> str:
     """Return what a port is for."""
     return {
         "ssh": _("Files, over ssh"),
@@ -19,12 +19,12 @@ def use(rule: dict[str, Any]) -> str:
     }[rule["use"]]
 
 
-def link(rule: dict[str, Any]) -> str:
+def describe_rule_link(rule: RuleJson) -> str:
     """Return over which link a rule's packets come; empty if that is not known."""
     return {"sync": _("sync link"), "backup": _("backup link"), "service": _("guest network"), "": ""}[rule["link"]]
 
 
-def versions(report: dict[str, Any]) -> str:
+def describe_firmware(report: FirewallReport) -> str:
     """Return for which firmware the rules are."""
     own = report["firmware"]
     peer = report["peer_firmware"]
@@ -50,7 +50,7 @@ def versions(report: dict[str, Any]) -> str:
     return _("Both gateways use the same ports (firmware %(own)s and %(peer)s).", own=own, peer=peer)
 
 
-def table(report: dict[str, Any]) -> str:
+def describe_own_rules(report: FirewallReport) -> str:
     """Return what the agent's own packet rules do; empty where there are none."""
     return {
         "off": "",
@@ -62,7 +62,7 @@ def table(report: dict[str, Any]) -> str:
     }[report["table"]]
 
 
-def closing(report: dict[str, Any]) -> str:
+def warn_if_open(report: FirewallReport) -> str:
     """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
     if report["closes"] is None:
         return _(
@@ -75,3 +75,11 @@ def closing(report: dict[str, Any]) -> str:
         "This gateway's firewall blocks nothing, so anyone who can reach it can connect to these ports. Set up a "
         "firewall that drops by default, and add the rules for the other gateway."
     )
+
+
+# Former names.
+use = describe_use
+link = describe_rule_link
+versions = describe_firmware
+table = describe_own_rules
+closing = warn_if_open

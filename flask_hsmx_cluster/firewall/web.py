@@ -2,64 +2,73 @@
 
 from __future__ import annotations
 
-from typing import Any
+from types import SimpleNamespace
 
 from flask import Blueprint, Response, jsonify, request
 
-from ..errors import ClusterError
+from ..core.node.api import GetStatus
+from ..errors import AgentUnavailable, ClusterError
 from ..sentence import Sentence
 from ..translate import gettext as _
-from ..web import page as web_page
 from ..web.access import needs
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, json_error
-from . import text as firewall_words
+from ..web.page import Answer, json_error, page, send
+from . import text
 from .host_app import firewall_report
 from .rules import MOST_PEERS
+
+#: What the templates call. Hosts override templates, so these names stay.
+_TEMPLATE_TEXT = SimpleNamespace(
+    use=text.describe_use,
+    link=text.describe_rule_link,
+    versions=text.describe_firmware,
+    table=text.describe_own_rules,
+    closing=text.warn_if_open,
+)
 
 
 def register(blueprint: Blueprint) -> None:
     """Add the page and the request."""
-    blueprint.add_url_rule("/firewall", "firewall", page)
-    blueprint.add_url_rule("/api/firewall", "api_get_firewall", api)
+    blueprint.add_url_rule("/firewall", "firewall", firewall_page)
+    blueprint.add_url_rule("/api/firewall", "api_get_firewall", api_get_firewall)
     add_menu_entry(MenuEntry(SETTINGS_MENU, 50, Sentence("Firewall rules"), "firewall"))
 
 
 @needs("view")
-def page() -> Answer:
+def firewall_page() -> Answer:
     """Show the rules, and findings about rules that allow more."""
-    status = web_page.call("status")
-    named = _named()
+    status = send(GetStatus())
+    peers = _requested_peers()
     problem = None
     report = None
     try:
-        report = firewall_report(named)
+        report = firewall_report(peers)
     except ClusterError as error:
-        if error.code == "agent_unavailable":
+        if isinstance(error, AgentUnavailable):
             raise
         problem = error
-    shown = web_page.page(
+    html = page(
         "firewall",
         status=status,
         told=report,
         problem=problem,
-        named=" ".join(named),
-        say=firewall_words,
+        named=" ".join(peers),
+        say=_TEMPLATE_TEXT,
         texts=[(_("For nftables"), report["nftables"]), (_("For iptables"), report["iptables"])] if report else [],
     )
-    return shown, 200 if problem is None else 422
+    return html, 200 if problem is None else 422
 
 
 @needs("view")
-def api() -> Response:
+def api_get_firewall() -> Response:
     """Return the same as JSON."""
     try:
-        return jsonify(firewall_report(_named()))
+        return jsonify(firewall_report(_requested_peers()))
     except ClusterError as error:
         return json_error(error)
 
 
-def _named() -> list[str]:
+def _requested_peers() -> list[str]:
     """Return the peer addresses from ``?peer=``, which may be repeated or hold a list."""
-    found: list[Any] = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
-    return [address[:64] for address in found[:MOST_PEERS]]
+    addresses = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
+    return [address[:64] for address in addresses[:MOST_PEERS]]

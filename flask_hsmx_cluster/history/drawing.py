@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 from math import ceil, floor, log10
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ..translate import format_time, local_time
-from ..values import Json
 from . import text
+from .api import GapJson, GraphPoint, Graphs, History, PeriodJson
 
 #: The narrowest period that is drawn, percent. A gateway that was off for a minute must not vanish.
-THINNEST = 0.25
+MIN_BAR_WIDTH = 0.25
 #: The lowest top of each graph's scale, so that noise does not look like trouble.
-_LOWEST_TOP = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
+_MIN_SCALE = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
 
 
 class Tick(NamedTuple):
@@ -24,16 +24,26 @@ class Tick(NamedTuple):
     minor: bool
 
 
-class Axis:
-    """The time axis of an answer to ``history`` or ``graphs``."""
+class Bar(NamedTuple):
+    """A period on the strip."""
 
-    def __init__(self, answer: Json) -> None:
-        self._span = answer["span"]
-        self._since = _seconds(answer["since"])
-        self._until = _seconds(answer["until"])
+    state: str
+    since: str
+    until: str | None
+    x: float
+    width: float
+
+
+class Axis:
+    """The time axis of the strip or of the graphs."""
+
+    def __init__(self, reply: History | Graphs) -> None:
+        self._span = reply["span"]
+        self._since = _to_timestamp(reply["since"])
+        self._until = _to_timestamp(reply["until"])
 
     def x(self, at: str | float) -> float:
-        seconds = _seconds(at) if isinstance(at, str) else at
+        seconds = _to_timestamp(at) if isinstance(at, str) else at
         return round(100 * (seconds - self._since) / (self._until - self._since), 2)
 
     def ticks(self) -> list[Tick]:
@@ -50,20 +60,27 @@ class Axis:
             if 4 < self.x(at) < 96
         ]
 
-    def bars(self, periods: list[Json]) -> list[Json]:
-        """Return a lane's periods with ``x`` and ``width``, the short ones last so that they are on top.
+    def bars(self, periods: list[PeriodJson]) -> list[Bar]:
+        """Return a lane's bars, the short ones last so that they are on top.
 
         The present one reaches the edge, so that an open page has nothing new to load as it grows.
         """
-        periods = [*periods[:-1], *({**period, "until": None} for period in periods[-1:])]
-        bars = [self.bar(period) for period in periods if period["state"] != "unknown"]
-        return sorted(bars, key=lambda bar: -bar["width"])
+        ends = [*(period["until"] for period in periods[:-1]), None]
+        bars = [
+            self._place_bar(period["state"], period["since"], until)
+            for period, until in zip(periods, ends, strict=False)
+            if period["state"] != "unknown"
+        ]
+        return sorted(bars, key=lambda bar: -bar.width)
 
-    def bar(self, period: Json) -> Json:
-        """Return a period or a gap with ``x`` and ``width``."""
-        left = max(0.0, self.x(period["since"]))
-        width = max(THINNEST, round(self.x(period["until"] or self._until) - left, 2))
-        return {**period, "x": min(left, round(100 - width, 2)), "width": width}
+    def bar(self, gap: GapJson) -> Bar:
+        """Return the bar of a time without any active gateway."""
+        return self._place_bar("gap", gap["since"], gap["until"])
+
+    def _place_bar(self, state: str, since: str, until: str | None) -> Bar:
+        left = max(0.0, self.x(since))
+        width = max(MIN_BAR_WIDTH, round(self.x(until or self._until) - left, 2))
+        return Bar(state, since, until, min(left, round(100 - width, 2)), width)
 
 
 class Graph(NamedTuple):
@@ -83,51 +100,55 @@ class Graph(NamedTuple):
     summary: list[tuple[str, str]]
 
 
-def graphs(answer: Json) -> list[Graph]:
-    """Return the graphs of an answer to the verb ``graphs``."""
-    axis = Axis(answer)
-    found = []
-    for name, (title, hint) in text.metrics().items():
-        points = answer["series"].get(name, [])
-        top = _top(name, max((point["max"] for point in points), default=0))
+def draw_graphs(reply: Graphs) -> list[Graph]:
+    """Return one graph for each metric."""
+    axis = Axis(reply)
+    graphs = []
+    for name, (title, hint) in text.list_metrics().items():
+        points = reply["series"].get(name, [])
+        top = _round_up_scale(name, max((point["max"] for point in points), default=0))
         mean = ""
         peaks = ""
-        for run in _runs(points, answer["step_s"]):
-            edges = [_seconds(point["at"]) for point in run]
-            xs = [axis.x(at) for at in (*edges, edges[-1] + answer["step_s"])]
-            mean += f"M{xs[0]} {_y(run[0]['mean'], top)}{_steps(run, xs, 'mean', top)}"
-            peaks += f"M{xs[0]} 100{_steps(run, xs, 'max', top)}V100Z"
-        scale = text.value(name, top), text.value(name, top / 2)
-        found.append(Graph(name, title, hint, mean, peaks, scale, text.summary(name, points)))
-    return found
+        for run in _split_at_gaps(points, reply["step_s"]):
+            edges = [_to_timestamp(point["at"]) for point in run]
+            xs = [axis.x(at) for at in (*edges, edges[-1] + reply["step_s"])]
+            mean += f"M{xs[0]} {_to_y(run[0]['mean'], top)}{_draw_steps(run, xs, 'mean', top)}"
+            peaks += f"M{xs[0]} 100{_draw_steps(run, xs, 'max', top)}V100Z"
+        scale = text.format_metric(name, top), text.format_metric(name, top / 2)
+        graphs.append(Graph(name, title, hint, mean, peaks, scale, text.summarize_metric(name, points)))
+    return graphs
 
 
-def _runs(points: list[Json], step_s: int) -> list[list[Json]]:
+def _split_at_gaps(points: list[GraphPoint], step_s: int) -> list[list[GraphPoint]]:
     """Split points where samples are missing. No line is drawn across such a gap."""
-    runs: list[list[Json]] = []
+    runs: list[list[GraphPoint]] = []
     for point in points:
-        if not runs or _seconds(point["at"]) - _seconds(runs[-1][-1]["at"]) > step_s:
+        if not runs or _to_timestamp(point["at"]) - _to_timestamp(runs[-1][-1]["at"]) > step_s:
             runs.append([])
         runs[-1].append(point)
     return runs
 
 
-def _steps(run: list[Json], xs: list[float], key: str, top: float) -> str:
-    return "".join(f"V{_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
+def _draw_steps(run: list[GraphPoint], xs: list[float], key: Literal["mean", "max"], top: float) -> str:
+    return "".join(f"V{_to_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
 
 
-def _y(value: float, top: float) -> float:
+def _to_y(value: float, top: float) -> float:
     return round(100 - 100 * value / top, 1)
 
 
-def _top(name: str, highest: float) -> float:
+def _round_up_scale(name: str, highest: float) -> float:
     """Return a round value that is at least the highest one."""
-    highest = max(highest, _LOWEST_TOP[name])
+    highest = max(highest, _MIN_SCALE[name])
     if name.endswith("bytes"):
         return float(1 << (ceil(highest) - 1).bit_length())
     unit = 10.0 ** floor(log10(highest))
     return next(unit * factor for factor in (1, 2, 4, 6, 10) if unit * factor >= highest)
 
 
-def _seconds(at: str) -> float:
+def _to_timestamp(at: str) -> float:
     return datetime.fromisoformat(at).timestamp()
+
+
+# Former names.
+graphs = draw_graphs

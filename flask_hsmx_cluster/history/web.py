@@ -4,20 +4,41 @@ from __future__ import annotations
 
 import json
 import re
+from types import SimpleNamespace
 
 from flask import Blueprint, Response, abort, render_template, request
 
+from ..core.node.api import ListEvents
 from ..errors import ClusterError
 from ..sentence import Sentence
-from ..values import Json
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, call, page
+from ..web.page import Answer, call, page, send
 from . import drawing, support_file, text
+from .api import GetGraphs, GetHistory, GetIncident, History
 from .config import INCIDENT_ID, SPANS
 
 #: Events on one page.
-PAGE = 50
+PAGE_SIZE = 50
+
+#: What the templates call. Hosts override templates, so these names stay.
+_TEMPLATE_TEXT = SimpleNamespace(
+    spans=text.list_spans,
+    states=text.list_states,
+    sign=text.describe_severity,
+    incident_sign=text.describe_incident_severity,
+    title=text.describe_incident,
+    reason=text.describe_reason,
+    outage=text.format_outage,
+    outage_method=text.describe_outage_method,
+    mark=text.describe_mark,
+    lane=text.describe_lane,
+    gap_title=text.describe_gap,
+    gap_reason=text.explain_gap,
+    clock_notes=text.list_clock_corrections,
+    relative=text.format_offset,
+    event_title=text.describe_event,
+)
 
 
 def register(blueprint: Blueprint) -> None:
@@ -28,7 +49,9 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/history/incidents/<link>", "incident", incident)
     blueprint.add_url_rule("/history/support", "support", support)
     blueprint.add_url_rule("/api/support", "api_get_support", api_support)
-    blueprint.context_processor(lambda: {"history_words": text, "history_axis": drawing.Axis, "history_strip": strip})
+    blueprint.context_processor(
+        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_strip}
+    )
     menu = MenuSection(30, Sentence("History"))
     add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
     add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
@@ -37,24 +60,33 @@ def register(blueprint: Blueprint) -> None:
 @needs("view")
 def events() -> Answer:
     """Show this gateway's events, newest first, with the evidence."""
-    before = _before()
-    found = call("events", limit=PAGE, before=before)["events"]
-    older = found[-1]["id"] if len(found) == PAGE else None
-    return page("events", events=found, before=before, older=older)
+    before = _requested_cursor()
+    listed_events = send(ListEvents(limit=PAGE_SIZE, before=before))["events"]
+    older = listed_events[-1]["id"] if len(listed_events) == PAGE_SIZE else None
+    return page("events", events=listed_events, before=before, older=older)
 
 
 @needs("view")
 def history() -> Answer:
     """Show the strip, the graphs and the incidents of a time span."""
-    before = _before()
-    found = call("history", span=_span(), limit=10 if before is None else PAGE, **{"before": before} if before else {})
-    return page("history", history=found, before=before, graphs=drawing.graphs(call("graphs", span=_span())))
+    before = _requested_cursor()
+    query = (
+        GetHistory(span=_requested_span(), limit=PAGE_SIZE, before=before)
+        if before
+        else GetHistory(span=_requested_span(), limit=10)
+    )
+    return page(
+        "history",
+        history=send(query),
+        before=before,
+        graphs=drawing.draw_graphs(send(GetGraphs(span=_requested_span()))),
+    )
 
 
-def strip() -> Json | None:
+def fetch_strip() -> History | None:
     """Return the data of the strip; None if the agent has none. The page around the strip must still be shown."""
     try:
-        return call("history", span=_span(), limit=0)
+        return send(GetHistory(span=_requested_span(), limit=0))
     except ClusterError:
         return None
 
@@ -73,7 +105,7 @@ def incident(link: str) -> Answer:
     """Show both gateways' events around an event, in one order."""
     if not re.fullmatch(INCIDENT_ID, link):
         abort(404)
-    return page("history_incident", incident=call("incident", id=link))
+    return page("history_incident", incident=send(GetIncident(id=link)))
 
 
 @needs("administer")
@@ -90,10 +122,10 @@ def api_support() -> Response:
     return support()
 
 
-def _span() -> str:
+def _requested_span() -> str:
     return span if (span := request.args.get("span", "")) in SPANS else "day"
 
 
-def _before() -> int | None:
+def _requested_cursor() -> int | None:
     before = request.args.get("before", 0, type=int)
     return before if 0 < before < 2**62 else None

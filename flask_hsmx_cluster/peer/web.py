@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from flask import Blueprint, make_response, redirect, request, url_for
 
+from ..core.i18n.formats import strip_prefix_length
+from ..core.node.api import GetStatus
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
 from ..sentence import joined
 from ..settings import fields, rules
 from ..settings import model as settings
+from ..settings.api import GetSettings
 from ..settings.web import preflight
-from ..text import status as words
 from ..translate import gettext as _
 from ..web import forms, handover
 from ..web import page as web_page
 from ..web.access import needs
 from ..web.form_fields import Ports
-from ..web.page import Answer, call, demand, http_status, page, show_message
+from ..web.page import Answer, demand, http_status, page, send, show_message
 from ..web.port_suggestion import proposed_port
 from . import text
+from .api import (
+    CreateCluster,
+    CreatePairingCode,
+    JoinCluster,
+    JoinPreview,
+    LeaveCluster,
+    PairingCode,
+    PreviewJoin,
+    ReplacePeer,
+    ReplaceResult,
+)
+from .text import describe_departure
 
 
 def register(blueprint: Blueprint) -> None:
@@ -41,7 +53,7 @@ def register(blueprint: Blueprint) -> None:
 @needs("administer")
 def create_page() -> Answer:
     """Ask for the settings of a new cluster."""
-    if _formed():
+    if _is_formed():
         return redirect(url_for(".index"))
     ports = web_page.ports()
     proposal = proposed_port(ports)
@@ -52,21 +64,21 @@ def create_page() -> Answer:
 @needs("administer")
 def create() -> Answer:
     """Create a cluster, and show the code for the other gateway."""
-    held = call("settings")
-    if held["formed"]:
+    current = send(GetSettings())
+    if current["formed"]:
         return redirect(url_for(".index"))
     ports = web_page.ports()
     form = forms.SettingsForm()
-    form.offer(ports, own_id=held["node_id"])
+    form.offer(ports, own_id=current["node_id"])
     if not form.validate_on_submit():
         return _create_page(form, ports, 422)
-    wanted = form.to_settings("", [{"node_id": held["node_id"], "name": call("status")["node"]["name"]}])
+    new_settings = form.to_settings("", [{"node_id": current["node_id"], "name": send(GetStatus())["node"]["name"]}])
     try:
-        if form.attach(rules.check(settings.from_dict(wanted), {held["node_id"]: ports})):
+        if form.attach(rules.check(settings.from_dict(new_settings), {current["node_id"]: ports})):
             return _create_page(form, ports, 422)
         if request.form.get("action") == "check":
-            return _create_page(form, ports, checklist=preflight(form, wanted))
-        answer = call("create", settings=wanted)
+            return _create_page(form, ports, checklist=preflight(form, new_settings))
+        pairing = send(CreateCluster(settings=new_settings))
     except ChecksFailed as error:
         form.attach(error.findings)
         return _create_page(form, ports, 422)
@@ -75,12 +87,12 @@ def create() -> Answer:
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
         return _create_page(form, ports, http_status(error))
-    return _pairing_page(answer)
+    return _pairing_page(pairing)
 
 
-def _create_page(form: forms.SettingsForm, ports: Ports, code: int = 200, **extra: Any) -> tuple[str, int]:
+def _create_page(form: forms.SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     if not form.own_id:
-        form.offer(ports, own_id=call("settings")["node_id"])
+        form.offer(ports, own_id=send(GetSettings())["node_id"])
     return page("create", form=form, ports=ports, proposal=proposed_port(ports), **extra), code
 
 
@@ -88,13 +100,13 @@ def _create_page(form: forms.SettingsForm, ports: Ports, code: int = 200, **extr
 def pairing_code() -> Answer:
     """Show a new code for the other gateway."""
     demand(forms.ActionForm())
-    return _pairing_page(call("pairing_code"))
+    return _pairing_page(send(CreatePairingCode()))
 
 
-def _pairing_page(answer: dict[str, Any]) -> Answer:
-    """Show a pairing code. It is in this answer only: in no cookie, address or log."""
+def _pairing_page(pairing: PairingCode | ReplaceResult) -> Answer:
+    """Show a pairing code. It is in this response only: in no cookie, address or log."""
     response = make_response(
-        page("pairing", code=answer["code"], expires_in_s=int(answer["expires_in_s"]), address=_own_address())
+        page("pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_own_address())
     )
     response.headers["Cache-Control"] = "no-store"
     return response
@@ -102,17 +114,17 @@ def _pairing_page(answer: dict[str, Any]) -> Answer:
 
 def _own_address() -> str:
     """Return this gateway's address on the sync link, to which the peer will connect."""
-    held = call("settings")
-    for link in held["settings"]["links"]:
-        if link["kind"] == "sync" and held["node_id"] in link["ends"]:
-            return words.bare(link["ends"][held["node_id"]]["address"])
+    current = send(GetSettings())
+    for link in current["settings"]["links"] if current["settings"] else ():
+        if link["kind"] == "sync" and current["node_id"] in link["ends"]:
+            return strip_prefix_length(link["ends"][current["node_id"]]["address"])
     return ""
 
 
 @needs("administer")
 def join_page() -> Answer:
     """Ask for the other gateway's address and code."""
-    if _formed():
+    if _is_formed():
         return redirect(url_for(".index"))
     return _join_page(forms.JoinForm(formdata=None), web_page.ports())
 
@@ -129,9 +141,11 @@ def join() -> Answer:
         return _join_page(form, ports, checklist=preflight(form, None))
     arguments = {"address": fields.peer(form.address.data), "code": form.code.data, "ends": form.ends()}
     try:
-        if request.form.get("action") == "preview" and text.amounts(preview := call("join_preview", **arguments)):
+        if request.form.get("action") == "preview" and text.compare_inventories(
+            preview := send(PreviewJoin(**arguments))
+        ):
             return _confirmation_page(form, preview)
-        answer = call("join", **arguments)
+        result = send(JoinCluster(**arguments))
     except AgentUnavailable:
         raise
     except ChecksFailed as error:
@@ -141,13 +155,13 @@ def join() -> Answer:
         field = "code" if isinstance(error, PairingFailed) else ""
         form.attach([Finding(error.code, error.message, error.remedy, field)])
         return _join_page(form, ports, http_status(error))
-    show_message(_("This gateway has joined the cluster of %(peer)s.", peer=answer["peer"]))
-    for finding in answer["findings"]:
+    show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
+    for finding in result["findings"]:
         show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
 
 
-def _confirmation_page(form: forms.JoinForm, preview: dict[str, Any]) -> Answer:
+def _confirmation_page(form: forms.JoinForm, preview: JoinPreview) -> Answer:
     """Show both gateways' data. The page holds the pairing code, so it is not cached."""
     ends = (field for kind in form.ends() for field in form[kind].form)
     response = make_response(
@@ -156,15 +170,15 @@ def _confirmation_page(form: forms.JoinForm, preview: dict[str, Any]) -> Answer:
             form=form,
             entered=[form.address, form.code, *ends],
             preview=preview,
-            consequence=text.consequence(preview),
-            amounts=text.amounts(preview),
+            consequence=text.describe_join_consequence(preview),
+            amounts=text.compare_inventories(preview),
         )
     )
     response.headers["Cache-Control"] = "no-store"
     return response
 
 
-def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: Any) -> tuple[str, int]:
+def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     form.offer(ports)
     return page("join", form=form, ports=ports, **extra), code
 
@@ -172,7 +186,7 @@ def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: Any
 @needs("administer")
 def leave_page() -> Answer:
     """Say what leaving will do."""
-    return page("leave", status=call("status"))
+    return page("leave", status=send(GetStatus()))
 
 
 @needs("administer")
@@ -180,16 +194,16 @@ def leave() -> Answer:
     """Leave the cluster."""
     form = forms.LeaveForm()
     demand(form)
-    before = call("status")
+    before = send(GetStatus())
     return handover.perform(
-        lambda: words.left(before, call("leave", force=form.force.data)["peer_informed"]), of_gateway=True
+        lambda: describe_departure(before, send(LeaveCluster(force=form.force.data))["peer_informed"]), of_gateway=True
     )
 
 
 @needs("administer")
 def replace_page() -> Answer:
     """Say what replacing the other gateway will do."""
-    return page("replace", form=forms.ReplaceForm(formdata=None), status=call("status"))
+    return page("replace", form=forms.ReplaceForm(formdata=None), status=send(GetStatus()))
 
 
 @needs("administer")
@@ -197,9 +211,9 @@ def replace() -> Answer:
     """Forget the other gateway, and show a code for the one that takes its place."""
     form = forms.ReplaceForm()
     if not form.validate_on_submit():
-        return page("replace", form=form, status=call("status")), 422
-    return _pairing_page(call("replace"))
+        return page("replace", form=form, status=send(GetStatus())), 422
+    return _pairing_page(send(ReplacePeer()))
 
 
-def _formed() -> bool:
-    return bool(call("settings")["formed"])
+def _is_formed() -> bool:
+    return send(GetSettings())["formed"]

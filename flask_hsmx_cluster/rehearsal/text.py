@@ -1,14 +1,15 @@
-"""Rehearsals in words, for the pages and the command line."""
+"""Texts about rehearsals, for the pages and the command line."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from ..text.status import SIGNS, milliseconds
+from ..core.health.text import SIGNS
+from ..core.i18n.formats import format_milliseconds
 from ..translate import format_time, local_time, ngettext, number
 from ..translate import gettext as _
-from ..values import Json
+from .api import OutageJson, Plan, ServiceResultJson, SheetJson, SheetSummary, WindowStatus
 from .sheet import STEPS
 from .window import DAYS
 
@@ -28,7 +29,7 @@ class Line(NamedTuple):
         return _SIGNS[self.kind]
 
 
-def result(sheet: Json) -> Line:
+def describe_result(sheet: SheetSummary) -> Line:
     return {
         "running": Line("info", _("Under way")),
         "passed": Line("ok", _("Passed")),
@@ -37,7 +38,7 @@ def result(sheet: Json) -> Line:
     }[sheet["result"]]
 
 
-def headline(sheet: Json) -> str:
+def describe_headline(sheet: SheetSummary) -> str:
     return {
         "running": _("Rehearsal %(number)s is under way", number=sheet["number"]),
         "passed": _("Rehearsal %(number)s passed", number=sheet["number"]),
@@ -46,40 +47,44 @@ def headline(sheet: Json) -> str:
     }[sheet["result"]]
 
 
-def who(sheet: Json) -> str:
+def describe_initiator(sheet: SheetSummary) -> str:
     if sheet["weekly"]:
         return _("Weekly, allowed by %(name)s", name=sheet["by"]) if sheet["by"] else _("Weekly")
     return sheet["by"] or _("An administrator")
 
 
-def outage(found: Json) -> Line:
+def describe_outage(outage: OutageJson) -> Line:
     """Return the outage of one address, and how it was measured."""
-    if found["ms"] is None:
+    if outage["ms"] is None:
         return Line("plain", _("Not measured"), _("The passive gateway cannot ask this address."))
-    resolution = milliseconds(found["resolution_ms"])
-    if found["method"] == "ping":
-        how = _("By ping, resolution %(time)s", time=resolution)
+    resolution = format_milliseconds(outage["resolution_ms"])
+    if outage["method"] == "ping":
+        method = _("By ping, resolution %(time)s", time=resolution)
     else:
-        how = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
-    if not found["ended"]:
-        return Line("bad", _("More than %(time)s", time=milliseconds(found["ms"])), how)
-    time = milliseconds(found["ms"])
-    return Line("info", time if found["method"] == "ping" else _("Up to %(time)s", time=time), how)
+        method = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
+    if not outage["ended"]:
+        return Line("bad", _("More than %(time)s", time=format_milliseconds(outage["ms"])), method)
+    time = format_milliseconds(outage["ms"])
+    return Line("info", time if outage["method"] == "ping" else _("Up to %(time)s", time=time), method)
 
 
-def _missing(sheet: Json, text: str) -> Line:
+def _describe_missing(sheet: SheetSummary, text: str) -> Line:
     return Line("plain", "…" if sheet["result"] == "running" else text)
 
 
-def longest_outage(sheet: Json) -> Line:
-    return outage(sheet["longest_outage"]) if sheet["longest_outage"] else _missing(sheet, _("Not measured"))
+def describe_longest_outage(sheet: SheetSummary) -> Line:
+    return (
+        describe_outage(sheet["longest_outage"])
+        if sheet["longest_outage"]
+        else _describe_missing(sheet, _("Not measured"))
+    )
 
 
-def services(sheet: Json) -> Line:
+def describe_services(sheet: SheetJson) -> Line:
     rows = sheet["services"]
     if not rows:
-        if _state(sheet, "services") != "done":
-            return _missing(sheet, _("Not checked"))
+        if _state_of_step(sheet, "services") != "done":
+            return _describe_missing(sheet, _("Not checked"))
         return Line("plain", _("None"), _("No service or check follows the role."))
     good = sum(row["state"] == "good" for row in rows)
     if good == len(rows):
@@ -88,13 +93,13 @@ def services(sheet: Json) -> Line:
     return Line(kind, _("%(good)s of %(all)s work", good=good, all=len(rows)))
 
 
-def service(row: Json) -> Line:
+def describe_service(row: ServiceResultJson) -> Line:
     if row["state"] == "good":
         return Line("ok", _("Works"))
     return Line("bad", _("Failed") if row["state"] == "bad" else _("Not ready in time"), _(row["problem"]))
 
 
-def service_kind(row: Json) -> str:
+def describe_service_kind(row: ServiceResultJson) -> str:
     return {
         "service": _("Service"),
         "check": _("Health check"),
@@ -104,31 +109,35 @@ def service_kind(row: Json) -> str:
     }[row["kind"]]
 
 
-def data(sheet: Json) -> Line:
-    found = sheet["data"]
+def describe_comparison(sheet: SheetSummary) -> Line:
+    comparison = sheet["data"]
     if not sheet["shared"]:
         return Line("plain", _("Not shared"))
-    if found is None:
-        return _missing(sheet, _("Not compared"))
-    if not found["equal"]:
-        return Line("bad", _("Differs"), ", ".join(found["differing"]))
-    note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(found["tables"]), rows=number(found["rows"]))
-    if found["unsettled"]:
+    if comparison is None:
+        return _describe_missing(sheet, _("Not compared"))
+    if not comparison["equal"]:
+        return Line("bad", _("Differs"), ", ".join(comparison["differing"]))
+    note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(comparison["tables"]), rows=number(comparison["rows"]))
+    if comparison["unsettled"]:
         note = _(
             "Tables: %(tables)s, rows: %(rows)s, changing too fast to compare: %(unsettled)s",
-            tables=number(found["tables"]),
-            rows=number(found["rows"]),
-            unsettled=number(found["unsettled"]),
+            tables=number(comparison["tables"]),
+            rows=number(comparison["rows"]),
+            unsettled=number(comparison["unsettled"]),
         )
     return Line("ok", _("Equal"), note)
 
 
-def figures(sheet: Json) -> list[tuple[str, Line]]:
+def list_results(sheet: SheetJson) -> list[tuple[str, Line]]:
     """Return the three results of a sheet, with their labels."""
-    return [(_("Longest outage"), longest_outage(sheet)), (_("Services"), services(sheet)), (_("Data"), data(sheet))]
+    return [
+        (_("Longest outage"), describe_longest_outage(sheet)),
+        (_("Services"), describe_services(sheet)),
+        (_("Data"), describe_comparison(sheet)),
+    ]
 
 
-def step_titles(plan: Json) -> dict[str, str]:
+def list_step_titles(plan: Plan | SheetSummary) -> dict[str, str]:
     """Return the titles of the steps, for a sheet or for the plan of the next rehearsal."""
     titles = {
         "check": _("Check that a failover would work"),
@@ -140,7 +149,7 @@ def step_titles(plan: Json) -> dict[str, str]:
     return {step: title for step, title in titles.items() if step != "data" or plan["shared"]}
 
 
-def steps(sheet: Json) -> list[tuple[str, Line]]:
+def describe_steps(sheet: SheetSummary) -> list[tuple[str, Line]]:
     """Return the state of each step (``done``, ``now``, ``next``, ``failed``, ``skipped``) and its line."""
     marks = {
         "done": ("ok", _("done")),
@@ -149,17 +158,18 @@ def steps(sheet: Json) -> list[tuple[str, Line]]:
         "failed": ("bad", _("failed")),
         "skipped": ("plain", _("skipped")),
     }
-    titles = step_titles(sheet)
+    titles = list_step_titles(sheet)
     if sheet["step"] == "failback" and sheet["failed_step"] not in (None, "failback"):
         titles["failback"] = _("Give the role back to %(name)s", name=sheet["first"])
     elif not sheet["fail_back"]:
         del titles["failback"]
     return [
-        (state := _state(sheet, step), Line(marks[state][0], title, marks[state][1])) for step, title in titles.items()
+        (state := _state_of_step(sheet, step), Line(marks[state][0], title, marks[state][1]))
+        for step, title in titles.items()
     ]
 
 
-def _state(sheet: Json, step: str) -> str:
+def _state_of_step(sheet: SheetSummary, step: str) -> str:
     running = sheet["result"] == "running"
     failed = sheet["failed_step"]
     if step == failed:
@@ -171,17 +181,35 @@ def _state(sheet: Json, step: str) -> str:
     return "next" if running and not failed else "skipped"
 
 
-def day_name(day: str) -> str:
+def format_weekday(day: str) -> str:
     now = local_time(datetime.now(UTC)).replace(hour=12)
     return format_time(now + timedelta(days=DAYS.index(day) - now.weekday()), "weekday")
 
 
-def window(found: Json) -> str:
-    values = {"day": day_name(found["day"]), "time": found["time"], "zone": found["zone"]}
-    if found["fail_back"]:
+def describe_window(window: WindowStatus) -> str:
+    values = {"day": format_weekday(window["day"]), "time": window["time"], "zone": window["zone"]}
+    if window["fail_back"]:
         return _("Every %(day)s at %(time)s (%(zone)s), with failback.", **values)
     return _("Every %(day)s at %(time)s (%(zone)s), without failback.", **values)
 
 
-def undelivered() -> str:
+def describe_undelivered() -> str:
     return _("The other gateway does not have this change yet. It gets it automatically.")
+
+
+# Former names.
+result = describe_result
+headline = describe_headline
+who = describe_initiator
+outage = describe_outage
+longest_outage = describe_longest_outage
+services = describe_services
+service = describe_service
+service_kind = describe_service_kind
+data = describe_comparison
+figures = list_results
+step_titles = list_step_titles
+steps = describe_steps
+day_name = format_weekday
+window = describe_window
+undelivered = describe_undelivered

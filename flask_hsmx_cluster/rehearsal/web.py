@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from types import SimpleNamespace
 from zoneinfo import available_timezones
 
 from flask import Blueprint, abort, redirect, render_template, request, url_for
 from wtforms import BooleanField, Field, StringField, ValidationError
 
-from ..core.web.state import state
 from ..errors import ChecksFailed, RequestRefused
 from ..sentence import Sentence
 from ..translate import gettext as _
@@ -18,10 +17,38 @@ from ..web import forms
 from ..web.access import needs
 from ..web.form_fields import ChoiceField, clean
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, call, demand, page, show_message
-from . import text as say
+from ..web.page import Answer, demand, may_administer, page, send, show_message
+from . import text
+from .api import (
+    AllowWindow,
+    BeginRehearsal,
+    DisallowWindow,
+    Dismissal,
+    DismissFailure,
+    GetRehearsals,
+    GetSheet,
+    StopRehearsal,
+    WindowChange,
+)
 from .sheet import SHEET_ID
 from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone, zone_of
+
+#: What the templates call. Hosts override templates, so these names stay.
+_TEMPLATE_TEXT = SimpleNamespace(
+    result=text.describe_result,
+    headline=text.describe_headline,
+    who=text.describe_initiator,
+    outage=text.describe_outage,
+    longest_outage=text.describe_longest_outage,
+    services=text.describe_services,
+    service=text.describe_service,
+    service_kind=text.describe_service_kind,
+    data=text.describe_comparison,
+    figures=text.list_results,
+    step_titles=text.list_step_titles,
+    steps=text.describe_steps,
+    window=text.describe_window,
+)
 
 
 class WindowForm(forms.ClusterForm):
@@ -67,25 +94,25 @@ def register(blueprint: Blueprint) -> None:
 @needs("view")
 def rehearsal() -> Answer:
     """Show whether a rehearsal can begin, the weekly window, and the sheets."""
-    return page("rehearsal", overview=call("rehearsal"), say=say)
+    return page("rehearsal", overview=send(GetRehearsals()), say=_TEMPLATE_TEXT)
 
 
 @needs("view")
 def rehearsal_sheet(sheet_id: str) -> Answer:
     """Show a sheet, or the progress of its rehearsal."""
-    return page("rehearsal_sheet", **_sheet(sheet_id))
+    return page("rehearsal_sheet", **_sheet_context(sheet_id))
 
 
 @needs("view")
 def rehearsal_live(sheet_id: str) -> Answer:
     """Return the part of the sheet that refreshes automatically."""
-    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_sheet(sheet_id))
+    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_sheet_context(sheet_id))
 
 
-def _sheet(sheet_id: str) -> dict[str, Any]:
+def _sheet_context(sheet_id: str) -> dict[str, object]:
     if not re.fullmatch(SHEET_ID, sheet_id):
         abort(404)
-    return {"sheet": call("rehearsal_sheet", id=sheet_id), "say": say, "may": state().allows("administer")}
+    return {"sheet": send(GetSheet(id=sheet_id)), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
 
 @needs("administer")
@@ -93,7 +120,7 @@ def rehearsal_begin() -> Answer:
     """Begin a rehearsal. The agent answers before the virtual IP moves."""
     demand(forms.ActionForm())
     try:
-        sheet = call("rehearsal_begin", fail_back="fail_back" in request.form)
+        sheet = send(BeginRehearsal(fail_back="fail_back" in request.form))
     except ChecksFailed as error:
         show_message(_(error.message), "bad")
         return redirect(url_for(".rehearsal"), 303)
@@ -104,20 +131,20 @@ def rehearsal_begin() -> Answer:
 def rehearsal_stop() -> Answer:
     """Stop the rehearsal that is under way."""
     demand(forms.ActionForm())
-    return redirect(url_for(".rehearsal_sheet", sheet_id=call("rehearsal_stop")["id"]), 303)
+    return redirect(url_for(".rehearsal_sheet", sheet_id=send(StopRehearsal())["id"]), 303)
 
 
 @needs("administer")
 def rehearsal_dismiss() -> Answer:
     """End the alarm of a failed rehearsal."""
     demand(forms.ActionForm())
-    return _done(call("rehearsal_dismiss"), _("The alarm is dismissed. The sheet is kept."))
+    return _confirm(send(DismissFailure()), _("The alarm is dismissed. The sheet is kept."))
 
 
 @needs("administer")
 def rehearsal_window() -> Answer:
     """Show the form of the weekly window."""
-    window = call("rehearsal")["window"]
+    window = send(GetRehearsals())["window"]
     return _window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
 
@@ -127,12 +154,12 @@ def rehearsal_allow() -> Answer:
     form = WindowForm()
     if not form.validate_on_submit():
         return _window_page(form), 422
-    wish = {name: form[name].data for name in ("day", "time", "zone", "fail_back")}
-    return _done(call("rehearsal_allow", **wish), _("The weekly rehearsal is allowed."))
+    window = AllowWindow(**{name: form[name].data for name in ("day", "time", "zone", "fail_back")})
+    return _confirm(send(window), _("The weekly rehearsal is allowed."))
 
 
 def _window_page(form: WindowForm) -> str:
-    form.day.choices = [(day, say.day_name(day)) for day in DAYS]
+    form.day.choices = [(day, text.format_weekday(day)) for day in DAYS]
     return page("rehearsal_window", form=form, zones=sorted(available_timezones()))
 
 
@@ -140,11 +167,11 @@ def _window_page(form: WindowForm) -> str:
 def rehearsal_disallow() -> Answer:
     """Withdraw the weekly window."""
     demand(forms.ActionForm())
-    return _done(call("rehearsal_disallow"), _("The weekly rehearsal is switched off."))
+    return _confirm(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
 
 
-def _done(answer: dict[str, Any], text: str) -> Answer:
-    show_message(text)
-    if not answer["delivered"]:
-        show_message(say.undelivered(), "warn")
+def _confirm(reply: WindowChange | Dismissal, message: str) -> Answer:
+    show_message(message)
+    if not reply["delivered"]:
+        show_message(text.describe_undelivered(), "warn")
     return redirect(url_for(".rehearsal"), 303)

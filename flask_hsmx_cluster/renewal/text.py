@@ -4,23 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Literal, get_args
 
-from ..text import status as words
-from ..text.status import SIGNS, Kind
+from ..core.health.text import SIGNS, Kind, describe_role
 from ..translate import format_time, ngettext
 from ..translate import gettext as _
-from ..values import Json
-from ..verbs import RENEWAL_KIND
+from .api import CertificateStatus, GatewayStatus, RenewalStatus, StepStatus
+from .guide import Kind as RenewalKind
 
 #: A symbol for each step state, so that colour is never the only cue.
 STEP_SIGNS = {"done": "✓", "now": "▶", "next": "○"}
 #: The kinds of renewal, in the page's order.
-KINDS = tuple(RENEWAL_KIND.schema["enum"])
+KINDS = get_args(RenewalKind)
 
 
 @dataclass(frozen=True)
-class StepWords:
+class StepText:
     """A step of the guide.
 
     :param state: ``done``, ``now`` or ``next``; ``state_text``: the same in words.
@@ -64,7 +63,7 @@ class TableRow:
     cells: tuple[Cell, ...]
 
 
-def title(kind: str) -> str:
+def describe_kind(kind: str) -> str:
     """Return the title of a kind of renewal."""
     return {
         "certificate": _("Renew the certificates"),
@@ -73,7 +72,7 @@ def title(kind: str) -> str:
     }[kind]
 
 
-def purpose(kind: str) -> str:
+def explain_kind(kind: str) -> str:
     """Return the explanation of a kind of renewal."""
     return {
         "certificate": _(
@@ -84,7 +83,7 @@ def purpose(kind: str) -> str:
     }[kind]
 
 
-def headline(renewal: Json) -> tuple[Kind, str]:
+def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
     """Return the progress of the current renewal in one sentence."""
     names = [gateway["name"] for gateway in renewal["gateways"]]
     if renewal["finished"]:
@@ -92,7 +91,7 @@ def headline(renewal: Json) -> tuple[Kind, str]:
             "certificate": _("Done: both gateways serve their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
             "extension": _("Done: both gateways run the new extension."),
-        }[renewal["kind"]]
+        }[_kind_of(renewal)]
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
         return "info", _("Start with %(name)s, the passive gateway.", name=renewal["first"])
@@ -100,27 +99,32 @@ def headline(renewal: Json) -> tuple[Kind, str]:
     return "info", _("%(done)s is done, %(left)s is next. You can continue on another day.", done=done[0], left=left)
 
 
-def begun(renewal: Json) -> str:
+def _kind_of(renewal: RenewalStatus) -> RenewalKind:
+    assert renewal["kind"] is not None, "no renewal is under way"
+    return renewal["kind"]
+
+
+def describe_start(renewal: RenewalStatus) -> str:
     """Return when and where the renewal began."""
     return _("Started on %(name)s: %(time)s.", name=renewal["by"], time=format_time(renewal["began_at"]))
 
 
-def steps(renewal: Json) -> list[StepWords]:
-    return [_step(renewal, step) for step in renewal["steps"]]
+def describe_steps(renewal: RenewalStatus) -> list[StepText]:
+    return [_describe_step(renewal, step) for step in renewal["steps"]]
 
 
-def _step(renewal: Json, step: Json) -> StepWords:
-    kind = renewal["kind"]
+def _describe_step(renewal: RenewalStatus, step: StepStatus) -> StepText:
+    kind = _kind_of(renewal)
     name = step["name"]
     key = step["key"]
     state = step["state"]
     other = next((gateway["name"] for gateway in renewal["gateways"] if gateway["node"] != step["node"]), "")
-    head, text = _tasks(kind, key, name, other)
+    title, text = _describe_task(kind, key, name, other)
     state_text = {"done": _("done"), "now": _("now"), "next": _("later")}[state]
-    return StepWords(key, state, state_text, head, text if state == "now" else "", _note(renewal, step))
+    return StepText(key, state, state_text, title, text if state == "now" else "", _describe_obstacle(renewal, step))
 
 
-def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
+def _describe_task(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
     """Return title and text of a step."""
     if key == "reboot":
         return _("Reboot %(name)s", name=name), _(
@@ -157,7 +161,7 @@ def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
             _("Install it on %(name)s only, then restart its agent and web app.", name=name),
         ),
     }
-    seen = {
+    confirm = {
         "certificate": (
             _("%(name)s serves the new certificate", name=name),
             _(
@@ -169,10 +173,10 @@ def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
         "firmware": (_("%(name)s runs the new firmware", name=name), _("Wait until this step is marked as done.")),
         "extension": (_("%(name)s runs the new version", name=name), _("Wait until this step is marked as done.")),
     }
-    return (install if key == "install" else seen)[kind]
+    return (install if key == "install" else confirm)[kind]
 
 
-def _note(renewal: Json, step: Json) -> str:
+def _describe_obstacle(renewal: RenewalStatus, step: StepStatus) -> str:
     name = step["name"]
     note = step["note"]
     if note == "same":
@@ -183,7 +187,9 @@ def _note(renewal: Json, step: Json) -> str:
             )
         return _("%(name)s was rebooted but still runs the old version. Install the new one, then reboot.", name=name)
     if note == "unseen":
-        why = next((facts.get("problem", "") for facts in renewal["gateways"] if facts["node"] == step["node"]), "")
+        why = next(
+            (gateway.get("problem", "") for gateway in renewal["gateways"] if gateway["node"] == step["node"]), ""
+        )
         return _(
             "%(name)s serves no certificate: %(why)s. Check its web server, and that the certificate matches its key.",
             name=name,
@@ -200,68 +206,69 @@ def _note(renewal: Json, step: Json) -> str:
     }[note]
 
 
-def lines(renewal: Json) -> Iterator[TableRow]:
+def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:
     """Yield the rows of the table that compares both gateways."""
-    both = renewal["gateways"]
-    begun = renewal["kind"] is not None
+    gateways = renewal["gateways"]
 
-    def row(label: str, cell: Any) -> TableRow:
-        return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in both))
+    def row(label: str, cell: Callable[[GatewayStatus], Cell]) -> TableRow:
+        return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in gateways))
 
-    def certificate_row(label: str, key: str, show: Callable[[Any], str], code: bool = False) -> TableRow:
+    def certificate_row(label: str, show: Callable[[CertificateStatus], str], code: bool = False) -> TableRow:
         return row(
             label,
-            lambda gateway: Cell(show(gateway["certificate"][key]), code=code) if gateway["certificate"] else Cell("–"),
+            lambda gateway: Cell(show(gateway["certificate"]), code=code) if gateway["certificate"] else Cell("–"),
         )
 
-    yield row(_("Role"), lambda gateway: Cell(words.role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
+    yield row(_("Role"), lambda gateway: Cell(describe_role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
     if renewal["kind"] in (None, "certificate"):
-        yield row(_("Certificate"), _validity)
-        yield certificate_row(_("Valid until"), "not_after", format_time)
-        yield certificate_row(_("Host names"), "names", ", ".join)
-        yield certificate_row(_("Issued by"), "issuer", str)
-        yield certificate_row(_("Fingerprint (SHA-256)"), "fingerprint", grouped, code=True)
-        if begun:
-            yield TableRow(
-                _("Previous fingerprint"),
-                tuple(
-                    Cell(grouped(gateway["before"]["fingerprint"]) or "–", code=bool(gateway["before"]["fingerprint"]))
-                    for gateway in both
-                ),
-            )
+        yield row(_("Certificate"), _describe_validity)
+        yield certificate_row(_("Valid until"), lambda certificate: format_time(certificate["not_after"]))
+        yield certificate_row(_("Host names"), lambda certificate: ", ".join(certificate["names"]))
+        yield certificate_row(_("Issued by"), lambda certificate: certificate["issuer"])
+        yield certificate_row(
+            _("Fingerprint (SHA-256)"), lambda certificate: format_fingerprint(certificate["fingerprint"]), code=True
+        )
+        if renewal["kind"] is not None:
+            yield TableRow(_("Previous fingerprint"), tuple(map(_describe_previous_fingerprint, gateways)))
     if renewal["kind"] != "certificate":
-        yield row(_("Firmware"), lambda gateway: _version(gateway, "firmware"))
-        yield row(_("Extension"), lambda gateway: _version(gateway, "version"))
+        yield row(_("Firmware"), lambda gateway: _describe_version(gateway, "firmware"))
+        yield row(_("Extension"), lambda gateway: _describe_version(gateway, "version"))
         yield row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
 
 
-def _version(gateway: Json, key: str) -> Cell:
+def _describe_previous_fingerprint(gateway: GatewayStatus) -> Cell:
+    fingerprint = gateway["before"]["fingerprint"] if gateway["before"] else ""
+    return Cell(format_fingerprint(fingerprint), code=True) if fingerprint else Cell("–")
+
+
+def _describe_version(gateway: GatewayStatus, key: Literal["firmware", "version"]) -> Cell:
     before = gateway["before"][key] if gateway["before"] else gateway[key]
     if before == gateway[key]:
         return Cell(gateway[key])
     return Cell(_("%(now)s (previously %(before)s)", now=gateway[key], before=before), "ok")
 
 
-def _validity(gateway: Json) -> Cell:
-    seen = gateway["certificate"]
+def _describe_validity(gateway: GatewayStatus) -> Cell:
+    certificate = gateway["certificate"]
     if not gateway["https"]:
         return Cell(_("not checked: HSMX_CLUSTER_HTTPS is not set on this gateway"), "warn")
-    if seen is None:
+    if certificate is None:
         return Cell(_(gateway["problem"]) or _("not checked yet"), "warn" if gateway["problem"] else "info")
-    if seen["validity"] == "expired":
+    if certificate["validity"] == "expired":
         return Cell(_("expired"), "bad")
-    if seen["validity"] == "not_yet":
+    if certificate["validity"] == "not_yet":
         return Cell(_("not valid yet"), "bad")
-    left = ngettext("%(n)s day left", "%(n)s days left", seen["days_left"])
-    return Cell(left, {"critical": "bad", "warning": "warn", None: "ok"}[seen["severity"]])  # type: ignore[arg-type]
+    left = ngettext("%(n)s day left", "%(n)s days left", certificate["days_left"])
+    kinds: dict[str | None, Kind] = {"critical": "bad", "warning": "warn", None: "ok"}
+    return Cell(left, kinds[certificate["severity"]])
 
 
-def grouped(fingerprint: str) -> str:
+def format_fingerprint(fingerprint: str) -> str:
     """Return a fingerprint as browsers show it."""
     return ":".join(fingerprint[at : at + 2] for at in range(0, len(fingerprint), 2)).upper()
 
 
-def protocols(renewal: Json) -> str:
+def describe_protocols(renewal: RenewalStatus) -> str:
     """Return which protocol the two speak during an upgrade; empty if both have the same, or one is not known."""
     known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
     if renewal["kind"] == "certificate" or len(set(known)) < 2:
@@ -273,9 +280,22 @@ def protocols(renewal: Json) -> str:
     )
 
 
-def summary(renewal: Json) -> str:
+def summarize(renewal: RenewalStatus) -> str:
     """Return one line for pages that are about something else; empty if no renewal is under way."""
     if renewal["kind"] is None:
         return ""
-    now = next((step.title for step in steps(renewal) if step.state == "now"), headline(renewal)[1])
-    return f"{title(renewal['kind'])}: {now}"
+    now = next((step.title for step in describe_steps(renewal) if step.state == "now"), describe_progress(renewal)[1])
+    return f"{describe_kind(renewal['kind'])}: {now}"
+
+
+# Former names.
+StepWords = StepText
+title = describe_kind
+purpose = explain_kind
+headline = describe_progress
+begun = describe_start
+steps = describe_steps
+lines = compare_gateways
+grouped = format_fingerprint
+protocols = describe_protocols
+summary = summarize

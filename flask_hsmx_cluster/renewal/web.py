@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
-from typing import Any
+from types import SimpleNamespace
 
 from flask import Blueprint, redirect, render_template, request, url_for
 
 from ..core.health.status import Status
-from ..core.web.state import state
+from ..core.health.text import describe_failover
+from ..core.node.api import FailOver, GetStatus
 from ..core.web.status_parts import add_status_context
 from ..sentence import Sentence
-from ..text import status as words
 from ..translate import gettext as _
 from ..web import forms, handover
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, call, demand, page, show_message
-from . import text as renewal_words
+from ..web.page import Answer, demand, may_administer, page, send, show_message
+from . import text
+from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
+
+#: What the templates call. Hosts override templates, so these names stay.
+_TEMPLATE_TEXT = SimpleNamespace(
+    KINDS=text.KINDS,
+    title=text.describe_kind,
+    purpose=text.explain_kind,
+    headline=text.describe_progress,
+    begun=text.describe_start,
+    steps=text.describe_steps,
+    lines=text.compare_gateways,
+    protocols=text.describe_protocols,
+)
 
 
 def register(blueprint: Blueprint) -> None:
@@ -37,31 +50,31 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _status_context(status: Status) -> dict[str, object]:
-    return {"renewal": renewal_words.summary(status["renewal"])}
+    return {"renewal": text.summarize(STATUS.of(status))}
 
 
 @needs("view")
 def renewal() -> Answer:
     """Show certificates, versions and the guide."""
-    return page("renewal", **_context())
+    return page("renewal", **_template_context())
 
 
 @needs("view")
 def renewal_live() -> Answer:
     """Return the part of the page that refreshes automatically."""
-    return render_template("hsmx_cluster/_renewal.html", **_context())
+    return render_template("hsmx_cluster/_renewal.html", **_template_context())
 
 
-def _context() -> dict[str, Any]:
-    status = call("status")
-    return {"status": status, "told": status["renewal"], "say": renewal_words, "may": state().allows("administer")}
+def _template_context() -> dict[str, object]:
+    status = send(GetStatus())
+    return {"status": status, "told": STATUS.of(status), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
 
 @needs("administer")
 def renewal_look() -> Answer:
     """Make both gateways probe their certificates now."""
     demand(forms.ActionForm())
-    call("renewal_look")
+    send(ReadCertificates())
     show_message(_("Both certificates have been checked."), "info")
     return redirect(url_for(".renewal"), 303)
 
@@ -70,7 +83,7 @@ def renewal_look() -> Answer:
 def renewal_begin() -> Answer:
     """Begin a renewal."""
     demand(forms.ActionForm())
-    call("renewal_begin", kind=request.form.get("kind", ""))
+    send(BeginRenewal.from_json({"kind": request.form.get("kind", "")}))
     return redirect(url_for(".renewal"), 303)
 
 
@@ -78,7 +91,7 @@ def renewal_begin() -> Answer:
 def renewal_end() -> Answer:
     """End the renewal that is under way."""
     demand(forms.ActionForm())
-    call("renewal_end")
+    send(EndRenewal())
     show_message(_("The renewal has ended. Nothing else was changed."))
     return redirect(url_for(".renewal"), 303)
 
@@ -86,11 +99,11 @@ def renewal_end() -> Answer:
 @needs("administer")
 def renewal_failover_page() -> Answer:
     """Show what the failover will do."""
-    return page("renewal_failover", status=call("status"))
+    return page("renewal_failover", status=send(GetStatus()))
 
 
 @needs("administer")
 def renewal_failover() -> Answer:
     """Fail over, and go on with the guide."""
     demand(forms.ActionForm())
-    return handover.perform(lambda: words.failed_over(call("failover")), ".renewal")
+    return handover.perform(lambda: describe_failover(send(FailOver())), ".renewal")

@@ -1,25 +1,42 @@
-"""The replication status in words, for pages and the command line."""
+"""Texts about the replication and the shared tables, for the pages and the command line."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Literal
 
-from ..text import status as words
-from ..text.status import SIGNS
+from ..core.health.snapshot import FollowerStatus, StaleDataStatus
+from ..core.health.status import Status
+from ..core.health.text import SIGNS, Kind
+from ..core.i18n.formats import format_duration, format_size
+from ..sentence import Sentence
 from ..translate import format_time, number
 from ..translate import gettext as _
+from .api import STATUS, DataStatus, FollowStatus
 
-#: Grace period after a takeover before a read-only database is reported, s.
-WRITABLE_WITHIN_S = 5.0
+#: After a takeover, a read-only database is reported only after this time, s.
+WRITABLE_TIMEOUT_S = 5.0
 #: While commits are synchronous, these alarms are about the bulk stream.
-_BULK_BEHIND = ("data_behind", "peer_apply_blocked", "peer_apply_stopped")
+_BULK_LAG_ALARMS = ("data_behind", "peer_apply_blocked", "peer_apply_stopped")
+#: The note on the coverage report of a host without PostgreSQL.
+NOT_POSTGRESQL = Sentence(
+    "The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL would share."
+)
+#: Symbol and label for each sharing mode of a table or field.
+SHARING_MODES = {
+    "shared": ("⇄", Sentence("shared")),
+    "bulk": ("⇢", Sentence("bulk: shared, may lag")),
+    "local": ("⌂", Sentence("local: each gateway has its own")),
+    "mirrored": ("⇋", Sentence("swapped between the gateways")),
+    "computed": ("=", Sentence("computed")),
+}
+#: Pairs of label and value.
+Details = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True)
-class DataWords:
-    """The state of the data in words.
+class DataSummary:
+    """The status of the replication as text.
 
     :param remedy: what to do, or what it means; may be empty.
     :param done: of ``total`` rows while the data is copied, else None.
@@ -29,12 +46,12 @@ class DataWords:
     :param age_s: a duration in ``text`` that counts up on the page; ``left_s``: one that counts down.
     """
 
-    kind: Literal["ok", "warn", "bad", "info"]
+    kind: Kind
     text: str
     remedy: str = ""
     done: int | None = None
     total: int = 0
-    facts: tuple[tuple[str, str], ...] = ()
+    facts: Details = ()
     more: tuple[str, ...] = ()
     age_s: float | None = None
     left_s: float | None = None
@@ -53,44 +70,48 @@ class DataWords:
         return " · ".join((rows if self.total else _("%(done)s rows so far", done=done), *self.more))
 
 
-def describe(status: dict[str, Any]) -> DataWords | None:
+def describe(status: Status) -> DataSummary | None:
     """Describe the replication status; None without a cluster or a shared database."""
-    data = status["data"]
+    data = STATUS.of(status)
     if data is None or status["cluster"] is None:
         return None
     peer = status["peer"]["name"] if status["peer"] else _("the other gateway")
     if data["problem"]:
-        return DataWords(
+        return DataSummary(
             "bad",
             _("The database cannot be replicated: %(why)s", why=_(data["problem"])),
             _(data["remedy"]),
-            facts=_facts(data, peer),
+            facts=_list_details(data, peer),
         )
     if not data["set_up"]:
-        return DataWords("info", _("The database is being set up. This takes a few seconds."))
-    if data.get("stale") is not None:
+        return DataSummary("info", _("The database is being set up. This takes a few seconds."))
+    if (stale := data.get("stale")) is not None:
         is_heard = status["peer"] is not None and status["peer"]["role"] != "unknown"
-        return _stale(data["stale"], data, peer, is_heard)
+        return _describe_stale(stale, data, peer, is_heard)
     if status["node"]["role"] == "active":
-        return _active(status, data, peer)
+        return _describe_active(status, data, peer)
     if status["node"]["role"] == "passive":
-        return _passive(data, peer)
-    return DataWords(
+        return _describe_passive(data, peer)
+    return DataSummary(
         "warn",
         _("The data is not replicated until the cluster settings are applied on this gateway."),
-        facts=_facts(data, peer),
+        facts=_list_details(data, peer),
     )
 
 
-def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str, is_heard: bool) -> DataWords:
+def _describe_stale(stale: StaleDataStatus, data: DataStatus, peer: str, is_heard: bool) -> DataSummary:
     """Describe a gateway that serves, or waits to, although the peer's data may be newer."""
-    facts = _facts(data, peer)
-    if known := stale["in_step_at"]:
-        age = _("Its data is from %(at)s, and the data on %(peer)s may be newer.", at=format_time(known), peer=peer)
+    details = _list_details(data, peer)
+    if synchronized_at := stale["in_step_at"]:
+        age = _(
+            "Its data is from %(at)s, and the data on %(peer)s may be newer.",
+            at=format_time(synchronized_at),
+            peer=peer,
+        )
     else:
         age = _("The age of its data is unknown, and the data on %(peer)s may be newer.", peer=peer)
     if not stale["waits"]:
-        return DataWords(
+        return DataSummary(
             "bad",
             " ".join((_("This gateway is active with data that may be outdated."), age)),
             _(
@@ -99,7 +120,7 @@ def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str, is_heard: boo
             )
             if is_heard
             else _("Bring %(peer)s back. Changes that only %(peer)s has are then moved to quarantine.", peer=peer),
-            facts=facts,
+            facts=details,
         )
     if stale["left_s"] is None:
         wait = _("It does not take over.")
@@ -107,57 +128,61 @@ def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str, is_heard: boo
             "Bring %(peer)s back. If it is broken, replace it, or shorten the wait in the advanced settings.", peer=peer
         )
     else:
-        wait = _("It takes over in %(time)s.", time=words.duration(stale["left_s"]))
+        wait = _("It takes over in %(time)s.", time=format_duration(stale["left_s"]))
         remedy = _("Bring %(peer)s back if you can, so that no data is missing.", peer=peer)
-    return DataWords(
-        "bad", " ".join((_("This gateway has started alone."), age, wait)), remedy, facts=facts, left_s=stale["left_s"]
+    return DataSummary(
+        "bad",
+        " ".join((_("This gateway has started alone."), age, wait)),
+        remedy,
+        facts=details,
+        left_s=stale["left_s"],
     )
 
 
-def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
-    facts = _facts(data, peer)
-    if data.get("writable") is False and status["node"]["since_s"] > WRITABLE_WITHIN_S:
-        return DataWords(
+def _describe_active(status: Status, data: DataStatus, peer: str) -> DataSummary:
+    details = _list_details(data, peer)
+    if data.get("writable") is False and status["node"]["since_s"] > WRITABLE_TIMEOUT_S:
+        return DataSummary(
             "bad",
             _("This gateway's database refuses writes."),
             _("The gateway retries automatically. Check PostgreSQL on this gateway."),
-            facts=facts,
+            facts=details,
         )
-    if data["synchronous"] and any(alarm["key"] in _BULK_BEHIND for alarm in status["alarms"]):
-        return DataWords(
+    if data["synchronous"] and any(alarm["key"] in _BULK_LAG_ALARMS for alarm in status["alarms"]):
+        return DataSummary(
             "bad",
             _("%(peer)s has not stored the latest changes to the bulk tables.", peer=peer),
-            _at_risk(peer),
-            facts=facts,
+            _warn_of_data_loss(peer),
+            facts=details,
         )
     if data["synchronous"]:
-        return DataWords("ok", _("Every write is confirmed by both gateways."), facts=facts)
+        return DataSummary("ok", _("Every write is confirmed by both gateways."), facts=details)
     if status["peer"] is None:
-        return DataWords(
+        return DataSummary(
             "warn",
             _("Writes are confirmed by this gateway only: no other gateway has joined."),
             _("The data is copied when a second gateway joins."),
-            facts=facts,
+            facts=details,
         )
     if data["follower"] is not None and not data["follower"]["filled"]:
-        return DataWords(
+        return DataSummary(
             "info",
             _("The initial copy to %(peer)s is in progress.", peer=peer),
             _("%(peer)s cannot take over until the copy is complete.", peer=peer),
-            facts=facts,
+            facts=details,
         )
     if not data["wants_synchronous"]:
-        return _asynchronous(data, peer, facts)
+        return _describe_asynchronous(data, peer, details)
     since = data["degraded_since_s"]
-    slowed = _slowed(data["follower"] or {}, peer)
+    throttling = _describe_throttling(data["follower"], peer)
     if since is None:
         text = _("Writes are currently confirmed by this gateway only.")
-        return DataWords("warn", f"{text}{slowed}", facts=facts)
-    text = _("For %(time)s, writes have been confirmed by this gateway only.", time=words.duration(since))
-    return DataWords("bad", f"{text}{slowed}", _at_risk(peer), facts=facts, age_s=since)
+        return DataSummary("warn", f"{text}{throttling}", facts=details)
+    text = _("For %(time)s, writes have been confirmed by this gateway only.", time=format_duration(since))
+    return DataSummary("bad", f"{text}{throttling}", _warn_of_data_loss(peer), facts=details, age_s=since)
 
 
-def _at_risk(peer: str) -> str:
+def _warn_of_data_loss(peer: str) -> str:
     return _(
         "If this gateway fails now, the latest writes are missing on %(peer)s. This ends automatically when "
         "%(peer)s has caught up. If it does not, check %(peer)s.",
@@ -165,21 +190,21 @@ def _at_risk(peer: str) -> str:
     )
 
 
-def _slowed(follower: dict[str, Any], peer: str) -> str:
+def _describe_throttling(follower: FollowerStatus | None, peer: str) -> str:
     """Return a sentence with a leading space if writes are throttled, else ""."""
-    if not follower.get("brake_ms"):
+    if follower is None or not follower.get("brake_ms"):
         return ""
     return " " + _(
         "Writes are throttled by %(ms)s ms each so that %(peer)s can catch up (%(size)s left).",
         ms=follower["brake_ms"],
         peer=peer,
-        size=words.size(follower["lag_bytes"]),
+        size=format_size(follower["lag_bytes"]),
     )
 
 
-def _asynchronous(data: dict[str, Any], peer: str, facts: tuple[tuple[str, str], ...]) -> DataWords:
-    if (data["follower"] or {}).get("streaming"):
-        return DataWords(
+def _describe_asynchronous(data: DataStatus, peer: str, details: Details) -> DataSummary:
+    if data["follower"] and data["follower"]["streaming"]:
+        return DataSummary(
             "info",
             _("Writes are confirmed by this gateway only: replication is configured as asynchronous."),
             _(
@@ -187,21 +212,21 @@ def _asynchronous(data: dict[str, Any], peer: str, facts: tuple[tuple[str, str],
                 "quarantine when this gateway is back.",
                 peer=peer,
             ),
-            facts=facts,
+            facts=details,
         )
-    return DataWords(
-        "bad", _("%(peer)s receives no changes from this gateway.", peer=peer), _at_risk(peer), facts=facts
+    return DataSummary(
+        "bad", _("%(peer)s receives no changes from this gateway.", peer=peer), _warn_of_data_loss(peer), facts=details
     )
 
 
-def _passive(data: dict[str, Any], peer: str) -> DataWords:
-    facts = _facts(data, peer)
+def _describe_passive(data: DataStatus, peer: str) -> DataSummary:
+    details = _list_details(data, peer)
     streams = data.get("streams", ())
-    following = data.get("following") or {}
+    following = data.get("following") or FollowStatus()
     if following.get("under_way"):
-        return _under_way(following, peer, facts)
+        return _describe_copy_or_resync(following, peer, details)
     if following.get("error"):
-        return DataWords(
+        return DataSummary(
             "bad",
             _("This gateway does not replicate from %(peer)s: %(why)s", peer=peer, why=_(following["error"])),
             _(following.get("remedy", ""))
@@ -209,65 +234,81 @@ def _passive(data: dict[str, Any], peer: str) -> DataWords:
                 "The gateway retries automatically. If the problem persists, check PostgreSQL on both gateways, then "
                 "the sync link."
             ),
-            facts=facts,
+            facts=details,
         )
     if streams and all(
         stream["enabled"] and stream["worker_pid"] and not stream.get("blocked_by") for stream in streams
     ):
-        return DataWords("ok", _("This gateway replicates from %(peer)s.", peer=peer), facts=facts)
+        return DataSummary("ok", _("This gateway replicates from %(peer)s.", peer=peer), facts=details)
     if any(stream["enabled"] for stream in streams):
-        return DataWords(
+        return DataSummary(
             "warn",
             _("This gateway currently receives no changes from %(peer)s.", peer=peer),
             _("The gateway reconnects automatically. If the problem persists, check its PostgreSQL log."),
-            facts=facts,
+            facts=details,
         )
-    return DataWords(
+    return DataSummary(
         "warn",
         _("This gateway does not replicate from %(peer)s yet.", peer=peer),
         _("Replication starts automatically when %(peer)s is active and reachable.", peer=peer),
-        facts=facts,
+        facts=details,
     )
 
 
-def _under_way(following: dict[str, Any], peer: str, facts: tuple[tuple[str, str], ...]) -> DataWords:
+def _describe_copy_or_resync(following: FollowStatus, peer: str, details: Details) -> DataSummary:
     step = following["step"]
     if not step:
-        return DataWords("info", _("Replication from %(peer)s is starting.", peer=peer), facts=facts)
+        return DataSummary("info", _("Replication from %(peer)s is starting.", peer=peer), facts=details)
     if not following["copying"]:
-        return DataWords(
-            "info", _("The resync with %(peer)s is in progress. %(step)s.", peer=peer, step=_(step)), facts=facts
+        return DataSummary(
+            "info", _("The resync with %(peer)s is in progress. %(step)s.", peer=peer, step=_(step)), facts=details
         )
-    return DataWords(
+    return DataSummary(
         "info",
         _("The initial copy is in progress. %(step)s.", step=_(step)),
         _("This gateway has only part of the data until the copy is complete."),
         max(0, following["done"]),
         max(0, following["total"]),
-        facts,
-        tuple(_how_far(following)),
+        details,
+        tuple(_describe_copy_progress(following)),
     )
 
 
-def _how_far(following: dict[str, Any]) -> Iterator[str]:
+def _describe_copy_progress(following: FollowStatus) -> Iterator[str]:
     """Yield the progress of a copy in tables, bytes and time."""
     if tables := following.get("tables"):
         yield _("%(done)s of %(total)s tables", done=following["tables_done"], total=tables)
     if size := following.get("total_bytes"):
-        yield _("%(done)s of %(total)s", done=words.size(following["done_bytes"]), total=words.size(size))
+        yield _("%(done)s of %(total)s", done=format_size(following["done_bytes"]), total=format_size(size))
     if (left_s := following.get("left_s")) is not None:
-        yield _("about %(time)s left", time=words.duration(left_s))
+        yield _("about %(time)s left", time=format_duration(left_s))
 
 
-def _facts(data: dict[str, Any], peer: str) -> tuple[tuple[str, str], ...]:
-    found = []
+def _list_details(data: DataStatus, peer: str) -> Details:
+    details = []
     if data["follower"] is not None:
-        found.append((_("WAL kept for %(peer)s", peer=peer), words.size(data["follower"]["kept_bytes"])))
+        details.append((_("WAL kept for %(peer)s", peer=peer), format_size(data["follower"]["kept_bytes"])))
     if "size_bytes" in data:
-        found.append(
+        details.append(
             (
                 _("Database"),
-                _("%(size)s, PostgreSQL %(version)s", size=words.size(data["size_bytes"]), version=data["version"]),
+                _("%(size)s, PostgreSQL %(version)s", size=format_size(data["size_bytes"]), version=data["version"]),
             )
         )
-    return tuple(found)
+    return tuple(details)
+
+
+def describe_sharing(kind: str) -> str:
+    """Return the label of a table's or field's sharing mode."""
+    return _(SHARING_MODES[kind][1])
+
+
+def describe_table_counts(counts: Mapping[str, int]) -> str:
+    """Return how many tables are shared: ``9 shared, 1 bulk, 7 local; 2 of them not declared``."""
+    if counts["not_declared"]:
+        return _("%(shared)s shared, %(bulk)s bulk, %(local)s local; %(not_declared)s of them not declared", **counts)
+    return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
+
+
+# Former names.
+DataWords = DataSummary

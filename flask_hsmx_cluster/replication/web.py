@@ -5,12 +5,13 @@ from __future__ import annotations
 from flask import Blueprint, Response, jsonify
 
 from ..core.health.status import Status
+from ..core.node.api import GetStatus
 from ..core.web.status_parts import add_status_context, add_status_parts
 from ..errors import ClusterError
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, call, json_error, page
+from ..web.page import Answer, json_error, page, send
 from . import text
 from .api import STATUS
 from .host_app import host_database
@@ -48,7 +49,7 @@ def coverage() -> Answer:
 def api_data_data() -> Response:
     """Return the state of the shared data, and how much waits in quarantine."""
     try:
-        return jsonify(call("status")["data"])
+        return jsonify(STATUS.of(send(GetStatus())))
     except ClusterError as error:
         return json_error(error)
 

@@ -4,95 +4,82 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
-from ..text import status as words
-from ..text.status import SIGNS, Kind
+from ..core.health.status import AlarmStatus, Status
+from ..core.health.text import SIGNS, Kind, Row
+from ..core.i18n.formats import format_duration, format_milliseconds
 from ..translate import gettext as _
 from ..translate import number
+from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
 
 
-@dataclass(frozen=True)
-class Row:
-    """A status row, for example of a service, hook or check.
-
-    :param age_s: the duration in its text that counts up on an open page.
-    """
-
-    kind: Kind
-    name: str
-    text: str
-    age_s: float | None = None
-
-    @property
-    def sign(self) -> str:
-        return SIGNS[self.kind]
-
-
-def traffic(report: dict[str, Any], alarms: Sequence[dict[str, Any]] = ()) -> Iterator[tuple[Row, str]]:
+def describe_traffic(report: ServicesStatus, alarms: Sequence[AlarmStatus] = ()) -> Iterator[tuple[Row, str]]:
     """Yield the rows for conntrack and the passive gateway's internet access, each with its remedy.
 
     :param report: ``services`` of the status; ``alarms``: its alarms.
     """
-    if (tracking := report.get("conntrack") or {}).get("state", "off") != "off":
-        yield _connections(tracking, alarms)
-    if (way := report.get("passive_internet") or {}).get("state", "off") != "off":
-        yield _passive_internet(way)
+    if (conntrack := report.get("conntrack")) and conntrack.get("state", "off") != "off":
+        yield _describe_conntrack(conntrack, alarms)
+    if (internet := report.get("passive_internet")) and internet.get("state", "off") != "off":
+        yield _describe_passive_internet(internet)
 
 
-def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tuple[Row, str]:
+def _describe_conntrack(conntrack: ConntrackStatus, alarms: Sequence[AlarmStatus]) -> tuple[Row, str]:
     name = _("Guests' connections")
-    if shown["state"] == "absent":
+    if conntrack["state"] == "absent":
         return (
             Row("warn", name, _("conntrackd is not installed: connections will break at a failover.")),
             _("Run `apt-get install conntrackd`. It is then used automatically."),
         )
-    if shown["state"] == "down":
-        if not shown["problem"]:
+    if conntrack["state"] == "down":
+        if not conntrack["problem"]:
             return Row("info", name, _("conntrackd is starting.")), ""
         return (
             Row(
                 "warn",
                 name,
-                _("conntrackd is not running (%(why)s): connections will break at a failover.", why=shown["problem"]),
+                _(
+                    "conntrackd is not running (%(why)s): connections will break at a failover.",
+                    why=conntrack["problem"],
+                ),
             ),
-            _(shown.get("remedy", "")) or _("It is restarted automatically."),
+            _(conntrack.get("remedy", "")) or _("It is restarted automatically."),
         )
-    if shown["problem"]:
+    if conntrack["problem"]:
         return (
-            Row("warn", name, _("conntrackd is running, but a step failed: %(why)s", why=shown["problem"])),
-            _(shown.get("remedy", "")) or _("See the agent's log: journalctl -u hsmx-cluster-agent"),
+            Row("warn", name, _("conntrackd is running, but a step failed: %(why)s", why=conntrack["problem"])),
+            _(conntrack.get("remedy", "")) or _("See the agent's log: journalctl -u hsmx-cluster-agent"),
         )
     if alarm := next((entry for entry in alarms if entry["key"].startswith("conntrack_")), None):
         return Row("warn", name, _(alarm["text"])), _(alarm["remedy"])
-    if not shown.get("hears", True):
+    if not conntrack.get("hears", True):
         return Row("info", name, _("conntrackd is waiting for messages from the other gateway.")), ""
-    if shown["active"]:
-        text = _("replicated to the other gateway; currently %(n)s.", n=number(shown["entries"].get("own", 0)))
+    if conntrack["active"]:
+        text = _("replicated to the other gateway; currently %(n)s.", n=number(conntrack["entries"].get("own", 0)))
     else:
-        text = _("replicated from the active gateway; currently %(n)s.", n=number(shown["entries"].get("peer", 0)))
-    if (commit := shown["last_commit"]) is not None:
+        text = _("replicated from the active gateway; currently %(n)s.", n=number(conntrack["entries"].get("peer", 0)))
+    if (commit := conntrack["last_commit"]) is not None:
         text += " " + _(
-            "Taken over in %(took)s when this gateway last became active.", took=words.milliseconds(commit["took_ms"])
+            "Taken over in %(took)s when this gateway last became active.", took=format_milliseconds(commit["took_ms"])
         )
     return Row("ok", name, text), ""
 
 
-def _passive_internet(shown: dict[str, Any]) -> tuple[Row, str]:
+def _describe_passive_internet(internet: PassiveInternetStatus) -> tuple[Row, str]:
     name = _("Internet access")
-    where = _("%(host)s port %(port)s", host=shown["host"], port=shown["port"])
-    if shown["state"] == "lending":
+    where = _("%(host)s port %(port)s", host=internet["host"], port=internet["port"])
+    if internet["state"] == "lending":
         return Row("ok", name, _("the passive gateway reaches the internet through this gateway.")), ""
-    if shown["state"] == "reachable":
-        took = words.milliseconds(shown["took_ms"])
-        if shown["through_peer"]:
+    if internet["state"] == "reachable":
+        took = format_milliseconds(internet["took_ms"])
+        if internet["through_peer"]:
             text = _("%(where)s is reachable through the active gateway (%(took)s).", where=where, took=took)
         else:
             text = _("%(where)s is reachable through this gateway's own uplink (%(took)s).", where=where, took=took)
         return Row("ok", name, text), ""
-    if shown["state"] == "unreachable":
+    if internet["state"] == "unreachable":
         return (
-            Row("warn", name, _("%(where)s is not reachable: %(why)s.", where=where, why=shown["problem"])),
+            Row("warn", name, _("%(where)s is not reachable: %(why)s.", where=where, why=internet["problem"])),
             _(
                 "Check that the active gateway has internet access, that its firewall and net.ipv4.ip_forward allow "
                 "packets from the sync link, and that this gateway has a name server."
@@ -102,7 +89,7 @@ def _passive_internet(shown: dict[str, Any]) -> tuple[Row, str]:
 
 
 @dataclass(frozen=True)
-class ServicesWords:
+class ServicesSummary:
     """The status of all services, hooks and checks as text.
 
     :param remedy: what to do; may be empty.
@@ -118,49 +105,54 @@ class ServicesWords:
         return SIGNS[self.kind]
 
 
-def describe(status: dict[str, Any]) -> ServicesWords | None:
+def describe(status: Status) -> ServicesSummary | None:
     """Return the status texts; None without services, hooks and checks, or outside a cluster."""
-    report = status.get("services")
+    report = STATUS.of(status)
     if report is None or status["cluster"] is None:
         return None
-    stated = (*_services(report), *_hooks(report), *_checks(report), *_guests(report))
-    of_traffic = tuple(traffic(report, status.get("alarms", ())))
-    rows = (*stated, *(row for row, _remedy in of_traffic))
+    declared_rows = (
+        *_describe_services(report),
+        *_describe_hooks(report),
+        *_describe_checks(report),
+        *_describe_guest_checks(report),
+    )
+    traffic_rows = tuple(describe_traffic(report, status["alarms"]))
+    rows = (*declared_rows, *(row for row, _remedy in traffic_rows))
     if not rows and not report["problem"]:
         return None  # the other participants have their own pages
     if report["problem"]:
-        return ServicesWords(
+        return ServicesSummary(
             "bad",
             _("Services cannot be started or stopped with the role: %(why)s", why=report["problem"]),
             _(report["remedy"]),
             rows,
         )
-    if any(row.kind == "bad" for row in stated):
-        return ServicesWords(
+    if any(row.kind == "bad" for row in declared_rows):
+        return ServicesSummary(
             "bad",
             _("A service or a check is failing."),
             _("It is retried automatically. See the service's log on this gateway."),
             rows,
         )
-    if any(row.kind == "warn" for row in stated):
-        return ServicesWords(
+    if any(row.kind == "warn" for row in declared_rows):
+        return ServicesSummary(
             "warn",
             _("All services are working, but a hook or a check failed."),
             _("This does not stop a failover. See the agent's log: journalctl -u hsmx-cluster-agent"),
             rows,
         )
-    for row, remedy in of_traffic:
+    for row, remedy in traffic_rows:
         if row.kind == "warn":
-            return ServicesWords("warn", f"{row.name}: {row.text}", remedy, rows)
-    if any(row.kind == "info" for row in stated):
-        return ServicesWords("info", _("Services are being started or stopped."), "", rows)
-    return ServicesWords("ok", _("All services, hooks and checks are working."), "", rows)
+            return ServicesSummary("warn", f"{row.name}: {row.text}", remedy, rows)
+    if any(row.kind == "info" for row in declared_rows):
+        return ServicesSummary("info", _("Services are being started or stopped."), "", rows)
+    return ServicesSummary("ok", _("All services, hooks and checks are working."), "", rows)
 
 
-def _services(report: dict[str, Any]) -> Iterator[Row]:
+def _describe_services(report: ServicesStatus) -> Iterator[Row]:
     for service in report.get("services", ()):
         name = service["name"]
-        since = words.duration(service["since_s"])
+        since = format_duration(service["since_s"])
         if service["state"] == "failed":
             text = (
                 _("not running: %(why)s", why=service["problem"])
@@ -177,20 +169,22 @@ def _services(report: dict[str, Any]) -> Iterator[Row]:
                 text = _("running for %(time)s; runs on both gateways.", time=since)
             else:
                 text = _("running for %(time)s; runs on the active gateway only.", time=since)
-            again = _("Restarted %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
-            flaps = service["restarts"] > 1
-            yield Row("bad" if flaps else "ok", name, f"{text} {again}" if flaps else text, service["since_s"])
+            restarts = _("Restarted %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
+            is_flapping = service["restarts"] > 1
+            yield Row(
+                "bad" if is_flapping else "ok", name, f"{text} {restarts}" if is_flapping else text, service["since_s"]
+            )
         else:
             yield Row("plain", name, _("stopped; runs on the active gateway only"))
 
 
-def _checks(report: dict[str, Any]) -> Iterator[Row]:
+def _describe_checks(report: ServicesStatus) -> Iterator[Row]:
     for check in report.get("checks", ()):
         name = _("Check %(name)s", name=check["name"])
         if check["state"] == "unknown":
             yield Row("plain", name, _("not run yet"))
             continue
-        ago = words.duration(check["checked_s"])
+        ago = format_duration(check["checked_s"])
         if check["state"] == "good":
             yield Row("ok", name, _("passed %(time)s ago", time=ago))
         else:
@@ -201,7 +195,7 @@ def _checks(report: dict[str, Any]) -> Iterator[Row]:
             )
 
 
-def _guests(report: dict[str, Any]) -> Iterator[Row]:
+def _describe_guest_checks(report: ServicesStatus) -> Iterator[Row]:
     for check in report.get("guest_checks", ()):
         name = _("Check %(name)s", name=check["name"])
         served = check["served"]
@@ -222,7 +216,7 @@ def _guests(report: dict[str, Any]) -> Iterator[Row]:
             yield Row("plain", name, _("not run yet") if check["active"] else _("checked by the active gateway"))
 
 
-def _hooks(report: dict[str, Any]) -> Iterator[Row]:
+def _describe_hooks(report: ServicesStatus) -> Iterator[Row]:
     steps = {
         "before_active": _("before this gateway becomes active"),
         "after_active": _("after this gateway becomes active"),
@@ -239,7 +233,7 @@ def _hooks(report: dict[str, Any]) -> Iterator[Row]:
                 _(
                     "%(step)s: failed %(time)s ago: %(why)s",
                     step=step,
-                    time=words.duration(hook["called_s"]),
+                    time=format_duration(hook["called_s"]),
                     why=hook["problem"],
                 ),
             )
@@ -250,9 +244,14 @@ def _hooks(report: dict[str, Any]) -> Iterator[Row]:
                 _(
                     "%(step)s: done %(time)s ago, took %(took)s",
                     step=step,
-                    time=words.duration(hook["called_s"]),
-                    took=words.milliseconds(hook["took_ms"]),
+                    time=format_duration(hook["called_s"]),
+                    took=format_milliseconds(hook["took_ms"]),
                 ),
             )
         else:
             yield Row("plain", name, _("%(step)s: not called yet", step=step))
+
+
+# Former names.
+traffic = describe_traffic
+ServicesWords = ServicesSummary

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..agent.manager import Manager
-from ..alarm_causes import fold
+from ..alarm_causes import AlarmContext, fold
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import AlarmStatus, Status
 from ..core.node.agent import Agent
@@ -25,13 +25,14 @@ class Diagnosis(Manager):
     def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         if not alarms:
             return []
-        status = {
-            **snapshot,
+        context: AlarmContext = {
             "node": {"name": self._node_name, **snapshot["node"]},
+            "peer": snapshot["peer"],
+            "paths": snapshot["paths"],
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
         }
-        return fold(alarms, status)
+        return fold(alarms, context)
 
     def amend_status(self, status: Status) -> None:
         status["next_step"] = next_step(status)

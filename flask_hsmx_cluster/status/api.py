@@ -1,15 +1,37 @@
-"""The request for the guarantees."""
+"""The request for the guarantees, and the topics that lead to the status page."""
 
 from __future__ import annotations
+
+from typing import TypedDict
 
 from ..core.health.topics import Topic
 from ..core.rpc.request import WebRequest
 from ..sentence import Sentence
-from ..values import Json
+from ..values import named
 from . import pending_topics as pending_topics
 
 
-class GetGuarantees(WebRequest[Json], name="promise", rest="GET promise"):
+class GuaranteeJson(TypedDict):
+    """The longest time with no gateway, and with two gateways, on an address. None: as long as the fault lasts."""
+
+    fault: str
+    title: str
+    none_ms: int | None
+    two_ms: int | None
+    why: str
+
+
+@named("Promise")
+class GuaranteesJson(TypedDict):
+    formed: bool
+    heartbeat_ms: int
+    lease_s: float
+    promises: list[GuaranteeJson]
+    conditions: list[str]
+    limits: list[str]
+
+
+class GetGuarantees(WebRequest[GuaranteesJson], name="promise", rest="GET promise"):
     """The longest outage for each fault."""
 
 

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
+from ..arbiter import api as arbiter_api
+from ..core.health.status import Status
+from ..core.settings.json_form import SettingsJson
 from ..decision.bounds import Bound, Fault, Site, bound, relieved_s
 from ..decision.health import DATABASE_AWAY_S
 from ..decision.model import NEVER, ArbiterUse
+from ..replication import api as replication_api
+from ..services import api as services_api
 from ..settings.model import Advanced, from_dict, timing_of
+from ..status.api import GuaranteeJson, GuaranteesJson
 from ..translate import gettext as _
 from ..translate import number
 
 
 @dataclass(frozen=True)
-class Promise:
+class Guarantee:
     """The worst case of one fault.
 
     :param fault: its key.
@@ -35,52 +39,57 @@ class Promise:
     def endless(self) -> bool:
         return self.bound.two_s == NEVER
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> GuaranteeJson:
         """Return the JSON form; null means as long as the fault lasts."""
 
-        def ms(seconds: float) -> int | None:
+        def to_ms(seconds: float) -> int | None:
             return None if seconds == NEVER else math.ceil(round(seconds * 1000, 6))
 
         return {
             "fault": self.fault,
             "title": self.title,
-            "none_ms": ms(self.bound.none_s),
-            "two_ms": ms(self.bound.two_s),
+            "none_ms": to_ms(self.bound.none_s),
+            "two_ms": to_ms(self.bound.two_s),
             "why": self.why,
         }
 
 
-def site_of(status: Mapping[str, Any] | None, settings: Mapping[str, Any] | None) -> Site:
+def site_of(status: Status | None, settings: SettingsJson | None) -> Site:
     """Return the parameters of the bounds: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
-    known = status or {}
-    arbiter = known.get("arbiter")
-    use = ArbiterUse.NONE if arbiter is None else ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
+    if status is None:
+        return Site(timing_of(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
+    arbiter_use = ArbiterUse.NONE
+    if (arbiter := arbiter_api.STATUS.of(status)) is not None:
+        arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
     return Site(
-        timing_of(advanced), data=known.get("data") is not None, services=known.get("services") is not None, arbiter=use
+        timing_of(advanced),
+        data=replication_api.STATUS.of(status) is not None,
+        services=services_api.STATUS.of(status) is not None,
+        arbiter=arbiter_use,
     )
 
 
-def promises(site: Site) -> list[Promise]:
+def list_guarantees(site: Site) -> list[Guarantee]:
     """Return all guarantees: frequent faults first, unbounded ones last."""
-    found = []
-    for fault, (title, why) in _texts(site).items():
+    guarantees = []
+    for fault, (title, why) in _describe_faults(site).items():
         cost = bound(fault, site)
-        found.append(Promise(fault.value, title, at_most(cost.none_s), at_most(cost.two_s), why, cost))
-    return found
+        guarantees.append(Guarantee(fault.value, title, format_bound(cost.none_s), format_bound(cost.two_s), why, cost))
+    return guarantees
 
 
-def at_most(seconds: float) -> str:
+def format_bound(seconds: float) -> str:
     """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``until the fault ends``."""
     if seconds == NEVER:
         return _("until the fault ends")
     if seconds == 0:
         return _("never")
-    tenths = math.ceil(round(seconds * (100 if seconds < 1 else 10), 6))
-    return f"{number(tenths / 100, 2) if seconds < 1 else number(tenths / 10, 1)} s"
+    steps = math.ceil(round(seconds * (100 if seconds < 1 else 10), 6))
+    return f"{number(steps / 100, 2) if seconds < 1 else number(steps / 10, 1)} s"
 
 
-def conditions(site: Site) -> list[str]:
+def list_conditions(site: Site) -> list[str]:
     """Return the assumptions behind the bounds."""
     return [
         _("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
@@ -94,18 +103,18 @@ def conditions(site: Site) -> list[str]:
     ]
 
 
-def limits(site: Site) -> list[str]:
+def list_limits(site: Site) -> list[str]:
     """Return the limit of any two-node cluster, and how this one behaves in a full partition."""
-    alone = _(
+    without_arbiter = _(
         "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
         "cable or the guests' network. When contact is restored, the gateway that served guests stays active and "
         "an alarm is raised. The other gateway's writes go to quarantine for you to review."
     )
-    asked = _(
+    optional_arbiter = _(
         "This cluster has an arbiter. A gateway that loses contact asks the arbiter, which lets only one gateway "
         "serve. If the arbiter does not answer, both serve (split-brain)."
     )
-    required = _(
+    required_arbiter = _(
         "This cluster requires an arbiter. A gateway that loses contact serves only with the arbiter's "
         "permission. Split-brain cannot occur, but if the arbiter does not answer, neither gateway serves."
     )
@@ -115,11 +124,13 @@ def limits(site: Site) -> list[str]:
             "guests, neither can tell whether the other is dead. This is true of every two-node cluster: only a "
             "third party can decide which gateway may serve."
         ),
-        {ArbiterUse.NONE: alone, ArbiterUse.ASKED: asked, ArbiterUse.REQUIRED: required}[site.arbiter],
+        {ArbiterUse.NONE: without_arbiter, ArbiterUse.ASKED: optional_arbiter, ArbiterUse.REQUIRED: required_arbiter}[
+            site.arbiter
+        ],
     ]
 
 
-def _texts(site: Site) -> dict[Fault, tuple[str, str]]:
+def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
     served_s = number(relieved_s(site.timing), 1)
     one_serves = _("The arbiter lets only one gateway serve.")
     return {
@@ -250,13 +261,22 @@ def _texts(site: Site) -> dict[Fault, tuple[str, str]]:
     }
 
 
-def as_dict(site: Site, formed: bool) -> dict[str, Any]:
+def guarantees_to_json(site: Site, formed: bool) -> GuaranteesJson:
     """Return guarantees, assumptions and limits in JSON form."""
     return {
         "formed": formed,
         "heartbeat_ms": round(site.timing.interval_s * 1000),
         "lease_s": site.timing.lease_s,
-        "promises": [promise.as_dict() for promise in promises(site)],
-        "conditions": conditions(site),
-        "limits": limits(site),
+        "promises": [guarantee.as_dict() for guarantee in list_guarantees(site)],
+        "conditions": list_conditions(site),
+        "limits": list_limits(site),
     }
+
+
+# Former names.
+Promise = Guarantee
+promises = list_guarantees
+at_most = format_bound
+conditions = list_conditions
+limits = list_limits
+as_dict = guarantees_to_json

@@ -1,4 +1,4 @@
-"""Texts about status, settings and planned actions, for the pages and the command line.
+"""Texts about the status and about the actions on the role, for the pages and the command line.
 
 The functions only format the agent's answers; they decide nothing.
 """
@@ -7,32 +7,32 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from ..alarms import root_causes
-from ..core.health.text import SIGNS as SIGNS
+from ..core.health import text as health_text
+from ..core.health.status import ProofStatus, Status
 from ..core.health.text import Kind as Kind
 from ..core.health.text import (
     active_gateway,
-    describe_failover,
-    describe_link,
-    describe_path_state,
-    describe_role,
-    describe_unprobed,
     list_virtual_ips,
+    peer_name,
 )
 from ..core.health.topics import TOPICS
+from ..core.i18n import formats
 from ..core.i18n.formats import (
     escape_controls,
     format_duration,
-    format_milliseconds,
-    format_size,
     join_with_and,
-    mark_up_code,
     strip_prefix_length,
 )
+from ..files import api as files_api
+from ..peer import text as membership_text
+from ..pppoe import api as pppoe_api
+from ..replication import api as replication_api
+from ..replication import text as replication_text
 from ..sentence import Sentence
+from ..services import api as services_api
 from ..translate import format_time
 from ..translate import gettext as _
 
@@ -43,47 +43,23 @@ NOTICES = {
     (False, True): Sentence("Files are shared. The database, with guests and vouchers, is not replicated."),
     (True, True): "",
 }
-#: The note on the coverage report of a host without PostgreSQL.
-NOT_POSTGRESQL = Sentence(
-    "The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL would share."
-)
-#: Symbol and label for each sharing mode of a table or field.
-SHARED = {
-    "shared": ("⇄", Sentence("shared")),
-    "bulk": ("⇢", Sentence("bulk: shared, may lag")),
-    "local": ("⌂", Sentence("local: each gateway has its own")),
-    "mirrored": ("⇋", Sentence("swapped between the gateways")),
-    "computed": ("=", Sentence("computed")),
-}
 
 
-def shared(kind: str) -> str:
-    """Return the label of a table's or field's sharing mode."""
-    return _(SHARED[kind][1])
-
-
-def table_count(counts: Mapping[str, int]) -> str:
-    """Return how many tables are shared: ``9 shared, 1 bulk, 7 local; 2 of them not declared``."""
-    if counts["not_declared"]:
-        return _("%(shared)s shared, %(bulk)s bulk, %(local)s local; %(not_declared)s of them not declared", **counts)
-    return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
-
-
-def notice(status: dict[str, Any]) -> str:
+def describe_unreplicated(status: Status) -> str:
     """Return the notice about unreplicated data; empty if everything is replicated."""
-    text = NOTICES[status["data"] is not None, status["files"] is not None]
+    text = NOTICES[replication_api.STATUS.of(status) is not None, files_api.STATUS.of(status) is not None]
     return _(text) if text else ""
 
 
-def headline(status: dict[str, Any]) -> str:
+def describe_headline(status: Status) -> str:
     """Return which gateway serves. Both gateways say the same while they reach each other."""
-    here = status["node"]
+    node = status["node"]
     peer = status["peer"]
     if status["cluster"] is None:
         return _("This gateway is not in a cluster")
-    if here["role"] == "standalone":
+    if node["role"] == "standalone":
         return _("The cluster settings are not in force on this gateway")
-    if peer is not None and here["role"] == peer["role"] == "active":
+    if peer is not None and node["role"] == peer["role"] == "active":
         return _("Both gateways are active (split-brain)")
     if serving := active_gateway(status):
         return _("%(name)s is active", name=serving["name"])
@@ -94,7 +70,7 @@ def headline(status: dict[str, Any]) -> str:
     return _("%(name)s is unreachable, and this gateway is passive", name=peer["name"])
 
 
-def condition(status: dict[str, Any]) -> Kind:
+def rate_condition(status: Status) -> Kind:
     """Return the colour of the headline's lamp. It is green only if one gateway serves and nothing needs attention."""
     severities = {alarm["severity"] for alarm in root_causes(status["alarms"])}
     is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
@@ -103,7 +79,7 @@ def condition(status: dict[str, Any]) -> Kind:
     return "warn" if severities or not status["readiness"]["ready"] else "ok"
 
 
-def since(status: dict[str, Any], show_time: Callable[[float], str] = format_time) -> str:
+def describe_active_since(status: Status, show_time: Callable[[float], str] = format_time) -> str:
     """Return since when and why the active gateway serves; empty if that is not known."""
     serving = active_gateway(status)
     if serving is None or serving["since_s"] is None:
@@ -115,17 +91,17 @@ def since(status: dict[str, Any], show_time: Callable[[float], str] = format_tim
     return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=escape_controls(_(serving["why"])))
 
 
-def details(status: dict[str, Any]) -> list[str]:
+def list_details(status: Status) -> list[str]:
     """Return the sentences below the headline: where the active gateway answers, and the state of the other one."""
     if status["cluster"] is None:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
     is_alarmed = any(alarm["key"] == "hold" for alarm in root_causes(status["alarms"]))  # its text is the phase
     phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
-    return list(filter(None, (_answers(status), _other(status), phase)))
+    return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
 
 
-def _answers(status: dict[str, Any]) -> str:
+def _describe_answering_addresses(status: Status) -> str:
     if not (serving := active_gateway(status)):
         return ""
     answering = join_with_and(
@@ -136,34 +112,36 @@ def _answers(status: dict[str, Any]) -> str:
     return _("%(name)s answers on %(addresses)s.", name=serving["name"], addresses=answering)
 
 
-def _other(status: dict[str, Any]) -> str:
-    here = status["node"]
+def _describe_other_gateway(status: Status) -> str:
+    node = status["node"]
     peer = status["peer"]
     if peer is None:
-        return "" if here["role"] == "standalone" else _("The other gateway has not joined yet.")
-    if here["role"] == peer["role"] == "active":
+        return "" if node["role"] == "standalone" else _("The other gateway has not joined yet.")
+    if node["role"] == peer["role"] == "active":
         return _("%(name)s reports that it is active too.", name=peer["name"])
     if peer["role"] == "unknown":
-        return _("%(name)s is unreachable.", name=peer["name"]) if here["role"] == "active" else ""
-    other, maintenance = (peer, peer["maintenance"]) if peer["role"] != "active" else (here, here["maintenance_left_s"])
-    if maintenance:
-        return _("%(name)s is in maintenance.", name=other["name"])
-    return _("%(name)s is passive.", name=other["name"])
+        return _("%(name)s is unreachable.", name=peer["name"]) if node["role"] == "active" else ""
+    passive_name = node["name"] if peer["role"] == "active" else peer["name"]
+    in_maintenance = node["maintenance_left_s"] if peer["role"] == "active" else peer["maintenance"]
+    if in_maintenance:
+        return _("%(name)s is in maintenance.", name=passive_name)
+    return _("%(name)s is passive.", name=passive_name)
 
 
-def faults(status: dict[str, Any]) -> list[str]:
+def list_faults(status: Status) -> list[str]:
     """Return the health faults of both gateways that neither an alarm nor the answer about a failover names."""
     proofs = status["readiness"].get("proofs", ())
-    names_passive = any(proof["key"] == "health" and proof["state"] == "failed" for proof in proofs)
+    proof_names_passive = any(proof["key"] == "health" and proof["state"] == "failed" for proof in proofs)
     return [
-        _("%(name)s: %(fault)s", name=gateway["name"], fault=_(item["text"]))
-        for gateway in filter(None, (None if _has_critical_alarm(status) else status["node"], status["peer"]))
-        for item in gateway["health"]
-        if gateway["role"] == "active" or not names_passive
+        _("%(name)s: %(fault)s", name=gateway["name"], fault=_(fault["text"]))
+        for gateway in (None if _has_critical_alarm(status) else status["node"], status["peer"])
+        if gateway is not None
+        for fault in gateway["health"]
+        if gateway["role"] == "active" or not proof_names_passive
     ]
 
 
-def readiness(status: dict[str, Any]) -> tuple[Kind, str]:
+def describe_readiness(status: Status) -> tuple[Kind, str]:
     """Return the answer to "Would a failover work now?", and its colour."""
     if status["readiness"]["ready"]:
         return "ok", _("Yes.")
@@ -171,27 +149,27 @@ def readiness(status: dict[str, Any]) -> tuple[Kind, str]:
     return ("warn", _("Unknown.")) if "unknown" in states and "failed" not in states else ("bad", _("No."))
 
 
-def obstacles(status: dict[str, Any]) -> list[str]:
+def list_obstacles(status: Status) -> list[str]:
     """Return why a failover would not work. Beside a critical or folded alarm, further reasons mostly repeat it."""
     reasons = [_(reason) for reason in status["readiness"]["reasons"]]
     is_explained = _has_critical_alarm(status) or any(alarm.get("cause") for alarm in status["alarms"])
     return reasons[:1] if is_explained else reasons
 
 
-def _has_critical_alarm(status: dict[str, Any]) -> bool:
+def _has_critical_alarm(status: Status) -> bool:
     return any(alarm["severity"] == "critical" for alarm in root_causes(status["alarms"]))
 
 
-def proof_line(proof: dict[str, Any]) -> tuple[str, str, str]:
+def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
     """Return a proof's line as the text before its subject, the subject, and the rest. The subject appears once."""
     subject = _(proof["subject"])
     text = _(proof["text"])
-    if named := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
-        return text[: named.start()], named[0], text[named.end() :]
+    if match := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
+        return text[: match.start()], match[0], text[match.end() :]
     return "", subject, f" – {text}"
 
 
-def reading(name: str) -> str:
+def describe_probe(name: str) -> str:
     """Return the label for a virtual IP's probe result."""
     return {
         "held": _("held by this gateway"),
@@ -204,35 +182,36 @@ def reading(name: str) -> str:
     }.get(name, name)
 
 
-def failover_plan(status: dict[str, Any]) -> list[str]:
+def plan_failover(status: Status) -> list[str]:
     """Return what a failover will do, step by step, before it is done."""
     peer = status["peer"]
-    shared = list_virtual_ips(status)
+    addresses = list_virtual_ips(status)
     if peer is None:
         return [_("Nothing happens: no other gateway has joined this cluster.")]
-    here = status["node"]["name"]
-    giver, taker = (here, peer["name"]) if status["node"]["role"] == "active" else (peer["name"], here)
+    is_active = status["node"]["role"] == "active"
+    giver = status["node"]["name"] if is_active else peer["name"]
+    taker = peer["name"] if is_active else status["node"]["name"]
     return [
-        _("%(giver)s releases %(addresses)s and becomes passive.", giver=giver, addresses=shared),
-        _("%(taker)s takes over %(addresses)s and becomes active.", taker=taker, addresses=shared),
-        *_pauses(status),
+        _("%(giver)s releases %(addresses)s and becomes passive.", giver=giver, addresses=addresses),
+        _("%(taker)s takes over %(addresses)s and becomes active.", taker=taker, addresses=addresses),
+        *_list_pauses(status),
         _("The cluster does not fail back automatically."),
     ]
 
 
-def _pauses(status: dict[str, Any]) -> Iterator[str]:
+def _list_pauses(status: Status) -> Iterator[str]:
     """Yield what guests notice of a failover. Only a rehearsal can tell how long it takes at this site."""
-    services = status.get("services") or {}
+    services = services_api.STATUS.of(status)
     yield _("Guests notice a short pause while the addresses move.")
-    if status["data"] is not None:
+    if replication_api.STATUS.of(status) is not None:
         yield _("Logins and sales pause until the other database accepts writes.")
-    if services.get("services") or services.get("hooks"):
+    if services and (services.get("services") or services.get("hooks")):
         yield _("Services and hooks follow the role. Guests may wait some seconds for them.")
-    if status.get("pppoe"):
+    if pppoe_api.STATUS.of(status):
         yield _("The PPPoE connections are dialled again. Guests have no internet access meanwhile.")
 
 
-def maintenance_plan(status: dict[str, Any]) -> list[str]:
+def plan_maintenance(status: Status) -> list[str]:
     """Return what switching maintenance on will do."""
     steps = []
     if status["node"]["role"] == "active" and status["peer"] is not None:
@@ -250,154 +229,50 @@ def maintenance_plan(status: dict[str, Any]) -> list[str]:
     ]
 
 
-def left(status: dict[str, Any], peer_informed: bool) -> str:
-    """Return the message after leaving; ``status`` is from before."""
-    if status["cluster"] is None:
-        return _("Joining is cancelled. If the other gateway lists this one as a member, choose “Replace” there.")
-    if status["peer"] is None or peer_informed:
-        message = _("This gateway has left the cluster.")
-    else:
-        message = _(
-            "This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave "
-            "there too.",
-            peer=status["peer"]["name"],
-        )
-    return " ".join([message, *_incomplete_copy(status)])
-
-
-def leave_plan(status: dict[str, Any]) -> list[str]:
-    """Return what leaving the cluster will do."""
-    return [*_leaving(status), *_incomplete_copy(status)]
-
-
-def _incomplete_copy(status: dict[str, Any]) -> list[str]:
-    """Return a warning for a gateway that leaves before its initial copy is complete."""
-    following = (status["data"] or {}).get("following", {})
-    if not following.get("copying") or not (following["under_way"] or following["error"]):
-        return []
-    return [
-        _(
-            "The initial copy is not complete, so the shared tables may be empty or partial. If so, this "
-            "gateway's former data is on the page “Archived data”."
-        )
-    ]
-
-
-def _leaving(status: dict[str, Any]) -> list[str]:
-    peer = status["peer"]
-    if status["node"]["role"] == "standalone":
-        return [
-            _("This gateway does not serve now, so nothing changes for guests."),
-            _("Its cluster settings are removed."),
-        ]
-    if peer is None:
-        return [
-            _(
-                "This gateway releases %(addresses)s. No gateway answers there any more.",
-                addresses=list_virtual_ips(status),
-            ),
-            _("Its cluster settings are removed."),
-        ]
-    if peer["role"] == "unknown":
-        return [
-            _(
-                "%(peer)s is unreachable. If it is off, no gateway answers on %(addresses)s any more.",
-                peer=peer["name"],
-                addresses=list_virtual_ips(status),
-            ),
-            _(
-                "If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`). This gateway then "
-                "keeps serving.",
-                peer=peer["name"],
-            ),
-            _("The cluster settings and the cluster's key are removed from this gateway."),
-        ]
-    return [
-        _(
-            "%(peer)s continues alone with %(addresses)s. If this gateway is active, it fails over first.",
-            peer=peer["name"],
-            addresses=list_virtual_ips(status),
-        ),
-        _("The cluster settings and the cluster's key are removed from this gateway."),
-        _(
-            "No gateway can take over from %(peer)s afterwards. To return, join again with a new pairing code.",
-            peer=peer["name"],
-        ),
-    ]
-
-
-def replace_plan(status: dict[str, Any]) -> list[str]:
-    """Return what replacing the other gateway will do."""
-    peer = status["peer"]["name"]
-    return [
-        _(
-            "%(peer)s is removed from the cluster, and the cluster gets a new key. %(peer)s cannot return "
-            "automatically.",
-            peer=peer,
-        ),
-        _(
-            "Make sure that %(peer)s is dead. If it still serves guests behind a broken cable, repair the cable "
-            "instead.",
-            peer=peer,
-        ),
-        _(
-            "If %(peer)s is switched on again, it learns that it was replaced and stays out. Press “Replace” on one "
-            "gateway only: if each replaces the other, both answer on the virtual IP.",
-            peer=peer,
-        ),
-        _("This gateway keeps its settings, the virtual IPs and the data, and serves alone."),
-        _("Data that only %(peer)s had is lost.", peer=peer),
-        _(
-            "You get a pairing code. On the new machine, choose “Join a cluster” and enter the code. The data is then "
-            "copied from this gateway."
-        ),
-    ]
-
-
-def preference_status(status: dict[str, Any]) -> str:
+def describe_preference(status: Status) -> str:
     """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
-    found = status.get("preference")
-    if found is None:
+    preference = status.get("preference")
+    if preference is None:
         return ""
-    if not found["name"]:
+    if not preference["name"]:
         return (
             _(
                 "This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
-                time=format_duration(found["delay_s"]),
+                time=format_duration(preference["delay_s"]),
             )
             if status["node"]["role"] == "passive"
             else ""
         )
-    if found["left_s"] is not None:
+    if preference["left_s"] is not None:
         return _(
             "%(name)s is the preferred gateway: it takes over again in %(time)s.",
-            name=found["name"],
-            time=format_duration(found["left_s"]),
+            name=preference["name"],
+            time=format_duration(preference["left_s"]),
         )
-    if found["why"]:
+    if preference["why"]:
         return _(
             "%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
-            name=found["name"],
-            why=_(found["why"]),
+            name=preference["name"],
+            why=_(preference["why"]),
         )
     return ""
 
 
-def may_take_over(status: dict[str, Any]) -> bool:
+def may_take_over(status: Status) -> bool:
     """Return whether this gateway waits for a silent peer, so that an operator may force a takeover."""
     return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
 
 
-def take_over_plan(status: dict[str, Any]) -> list[str]:
+def plan_takeover(status: Status) -> list[str]:
     """Return the steps and risks of a forced takeover."""
-    peer = status["peer"]["name"]
-    shared = list_virtual_ips(status)
+    peer = peer_name(status)
+    addresses = list_virtual_ips(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
         _("%(peer)s is unreachable, but the virtual IP still answers. It probably still serves guests.", peer=peer)
         if answers
         else _("%(peer)s is unreachable. This gateway cannot tell whether it still serves guests.", peer=peer),
-        _("This gateway takes over %(addresses)s now, without waiting for %(peer)s.", addresses=shared, peer=peer),
+        _("This gateway takes over %(addresses)s now, without waiting for %(peer)s.", addresses=addresses, peer=peer),
         _(
             "If %(peer)s is alive, both answer on the same address (split-brain). Connections break, and guests reach "
             "either gateway at random.",
@@ -408,25 +283,48 @@ def take_over_plan(status: dict[str, Any]) -> list[str]:
     ]
 
 
-def step(name: str, status: dict[str, Any]) -> str:
+def describe_step(name: str, status: Status) -> str:
     """Return the label of a next step, or of an alarm's topic."""
     if name == "replace":
-        return _("Replace %(name)s …", name=status["peer"]["name"] if status["peer"] else "")
+        return _("Replace %(name)s …", name=peer_name(status))
     return _(TOPICS[name].label)
 
 
 # Former names.
-duration = format_duration
-milliseconds = format_milliseconds
-size = format_size
-join = join_with_and
-visible = escape_controls
-with_code = mark_up_code
-bare = strip_prefix_length
-role = describe_role
-active = active_gateway
-link_name = describe_link
-path_state = describe_path_state
-failed_over = describe_failover
-addresses = list_virtual_ips
-unprobed = describe_unprobed
+notice = describe_unreplicated
+headline = describe_headline
+condition = rate_condition
+since = describe_active_since
+details = list_details
+faults = list_faults
+readiness = describe_readiness
+obstacles = list_obstacles
+proof_line = split_proof_text
+step = describe_step
+reading = describe_probe
+failover_plan = plan_failover
+maintenance_plan = plan_maintenance
+preference_status = describe_preference
+take_over_plan = plan_takeover
+duration = formats.format_duration
+milliseconds = formats.format_milliseconds
+size = formats.format_size
+join = formats.join_with_and
+visible = formats.escape_controls
+with_code = formats.mark_up_code
+bare = formats.strip_prefix_length
+role = health_text.describe_role
+active = health_text.active_gateway
+link_name = health_text.describe_link
+path_state = health_text.describe_path_state
+failed_over = health_text.describe_failover
+addresses = health_text.list_virtual_ips
+unprobed = health_text.describe_unprobed
+NOT_POSTGRESQL = replication_text.NOT_POSTGRESQL
+SHARED = replication_text.SHARING_MODES
+shared = replication_text.describe_sharing
+table_count = replication_text.describe_table_counts
+left = membership_text.describe_departure
+leave_plan = membership_text.plan_leave
+replace_plan = membership_text.plan_replace
+SIGNS = health_text.SIGNS

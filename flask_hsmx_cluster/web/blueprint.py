@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
-from typing import Any
+from pathlib import Path
 
 from flask import Blueprint, Response
+from jinja2 import FileSystemLoader
 
 from .. import features
-from ..extension import state
-from ..text import status as words
-from ..translate import TEMPLATE_NAMES
-from . import access, api, host_compatibility, monitoring, openapi, pending, relay, views
+from ..errors import ClusterError
+from . import access, api, host_compatibility, monitoring, openapi, pending, relay
+from .page import show_error
+from .template_names import template_names
 
 
 def create_blueprint() -> Blueprint:
     """Return a new blueprint named ``hsmx_cluster``."""
-    blueprint = Blueprint(
-        "hsmx_cluster", __name__, template_folder="templates", static_folder="static", static_url_path="/static"
-    )
+    blueprint = Blueprint("hsmx_cluster", __name__, static_folder="static", static_url_path="/static")
+    blueprint.jinja_loader = FileSystemLoader(_list_template_folders())
+    blueprint.register_error_handler(ClusterError, show_error)
     blueprint.url_value_preprocessor(host_compatibility.exempt_peer)
     blueprint.url_value_preprocessor(host_compatibility.keep_body)
     blueprint.before_request(access.guard)
     blueprint.before_request(api.check_query)
     blueprint.after_request(_add_security_headers)
-    blueprint.context_processor(_template_names)
+    blueprint.context_processor(template_names)
     features.load("api")
-    for module in (*features.load("web"), views, pending, api, openapi, monitoring, relay):
+    features.load("titles")
+    for module in (*features.load("web"), pending, api, openapi, monitoring, relay):
         module.register(blueprint)
     return blueprint
+
+
+def _list_template_folders() -> list[Path]:
+    """Return the folders ``templates`` of the core, of the features, and of this package."""
+    package = Path(features.__file__).parent
+    folders = (package.joinpath(*name.split("."), "templates") for name in ("core.web", *features.FEATURES, "web"))
+    return [folder for folder in folders if folder.is_dir()]
 
 
 def _add_security_headers(response: Response) -> Response:
@@ -37,14 +46,3 @@ def _add_security_headers(response: Response) -> Response:
     if response.direct_passthrough is False:
         response.headers.setdefault("Cache-Control", "no-store")
     return response
-
-
-def _template_names() -> dict[str, Any]:
-    app_state = state()
-    return {
-        **TEMPLATE_NAMES,
-        "words": words,
-        "hsmx_base": app_state.config.base_template,
-        "network_settings_url": app_state.config.network_settings_url,
-        "firewall_url": app_state.config.firewall_url,
-    }

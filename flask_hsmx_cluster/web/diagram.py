@@ -3,61 +3,101 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TypedDict
 
+from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status, VirtualIPStatus
+from ..core.health.text import describe_link, describe_path_state, describe_role
+from ..core.i18n.formats import strip_prefix_length
 from ..text import status as words
 from ..translate import gettext as _
 from ..translate import ngettext
 
 #: Longest name that fits into a box, characters.
-_NAME_MAX = 15
+_MAX_NAME_LENGTH = 15
 
 #: The sign drawn for each state, so that colour is never the only cue.
 SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 
 
-def diagram(status: dict[str, Any]) -> dict[str, Any]:
+class GatewayBox(TypedDict):
+    side: str
+    name: str
+    full_name: str
+    role: str
+    role_text: str
+    condition: str
+    condition_text: str
+
+
+class AddressLabel(TypedDict):
+    side: str
+    lines: list[str]
+
+
+class Cable(TypedDict):
+    name: str
+    state: str
+
+
+class GuestNetwork(TypedDict):
+    state: str
+    own_state: str
+    peer_state: str
+    ports: str
+
+
+class Diagram(TypedDict):
+    node: GatewayBox
+    peer: GatewayBox | None
+    addresses: list[AddressLabel]
+    cables: list[Cable]
+    network: GuestNetwork
+    signs: dict[str, str]
+
+
+def draw_diagram(status: Status) -> Diagram:
     """Return gateways, links, addresses and the guests' network for the template ``parts/diagram.html``."""
-    here = status["node"]
+    node = status["node"]
     peer = status["peer"]
     paths = status["paths"]
     # By name, so that both gateways draw the same picture.
-    swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (here["name"].casefold(), here["id"])
-    own_side, other_side = ("right", "left") if swapped else ("left", "right")
-    holders = ((own_side, _held(status)), (other_side, _held_by_peer(status)))
+    swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (node["name"].casefold(), node["id"])
+    own_side = "right" if swapped else "left"
+    other_side = "left" if swapped else "right"
+    holders = ((own_side, _own_addresses(status)), (other_side, _peer_addresses(status)))
     return {
-        "here": _box(here, here["maintenance_left_s"] is not None) | {"side": own_side},
-        "peer": peer and _box(peer, peer["maintenance"]) | {"side": other_side},
+        "here": _draw_gateway(node, node["maintenance_left_s"] is not None, own_side),
+        "peer": _draw_gateway(peer, peer["maintenance"], other_side) if peer else None,
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
         "cables": [
-            {"name": words.link_name(kind), "state": _together(of_kind)}
+            {"name": describe_link(kind), "state": _combine_states(of_kind)}
             for kind in ("sync", "backup")
             if (of_kind := [path for path in paths if path["kind"] == kind])
         ],
-        "network": _network(status),
+        "network": _draw_network(status),
         "signs": SIGNS,
     }
 
 
-def describe(status: dict[str, Any]) -> str:
+def describe_diagram(status: Status) -> str:
     """Return the diagram's text alternative."""
-    links = [f"{cable['name']}: {words.path_state(cable['state'])}." for cable in diagram(status)["cables"]]
-    return " ".join([*words.details(status), *links]) or words.headline(status)
+    links = [f"{cable['name']}: {describe_path_state(cable['state'])}." for cable in draw_diagram(status)["cables"]]
+    return " ".join([*words.list_details(status), *links]) or words.describe_headline(status)
 
 
-def _network(status: dict[str, Any]) -> dict[str, str]:
+def _draw_network(status: Status) -> GuestNetwork:
     """Return the state of the guests' network, and of each gateway's cable to it."""
     peer = status["peer"]
     virtual_ips = status["virtual_ips"]
     crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]
-    state = _together(crossing) if crossing else _seen(virtual_ips)
+    state = _combine_states(crossing) if crossing else _state_from_probes(virtual_ips)
     own_cut = _is_unplugged(status["node"])
-    peer_cut = peer is not None and (_is_unplugged(peer) or (peer["role"] == "unknown" and not _held_by_peer(status)))
+    peer_cut = peer is not None and (_is_unplugged(peer) or (peer["role"] == "unknown" and not _peer_addresses(status)))
     # If one end is cut, missing heartbeats say nothing about the network itself.
     if own_cut:
         state = "up" if peer is not None and peer["role"] == "active" and not peer_cut else "unknown"
     elif peer is not None and (peer_cut or peer["role"] == "unknown"):
-        state = _seen(virtual_ips)
+        state = _state_from_probes(virtual_ips)
     return {
         "state": state,
         "own_state": "down" if own_cut else state,
@@ -66,24 +106,24 @@ def _network(status: dict[str, Any]) -> dict[str, str]:
     }
 
 
-def _is_unplugged(gateway: dict[str, Any]) -> bool:
+def _is_unplugged(gateway: NodeStatus | PeerStatus) -> bool:
     return any(fault.get("key", "").startswith("no_carrier") for fault in gateway["health"])
 
 
-def _held(status: dict[str, Any]) -> list[str]:
-    return [words.bare(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
+def _own_addresses(status: Status) -> list[str]:
+    return [strip_prefix_length(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
 
 
-def _held_by_peer(status: dict[str, Any]) -> list[str]:
-    claims = status["peer"] is not None and status["peer"]["role"] == "active"
+def _peer_addresses(status: Status) -> list[str]:
+    peer_is_active = status["peer"] is not None and status["peer"]["role"] == "active"
     return [
-        words.bare(vip["address"])
+        strip_prefix_length(vip["address"])
         for vip in status["virtual_ips"]
-        if claims or (not vip["held"] and vip["reading"] == "answered")
+        if peer_is_active or (not vip["held"] and vip["reading"] == "answered")
     ]
 
 
-def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
+def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, side: str) -> GatewayBox:
     name = gateway["name"]
     role = gateway["role"]
     if maintenance:
@@ -102,16 +142,17 @@ def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
         condition = "up"
         text = _("healthy")
     return {
-        "name": name if len(name) <= _NAME_MAX else name[: _NAME_MAX - 1] + "…",
+        "side": side,
+        "name": name if len(name) <= _MAX_NAME_LENGTH else name[: _MAX_NAME_LENGTH - 1] + "…",
         "full_name": name,
         "role": role,
-        "role_text": words.role(role),
+        "role_text": describe_role(role),
         "condition": condition,
         "condition_text": text,
     }
 
 
-def _together(paths: Sequence[dict[str, Any]]) -> str:
+def _combine_states(paths: Sequence[PathStatus]) -> str:
     """Return the combined state of several paths: up if any is up, down only if all are down."""
     states = {path["state"] for path in paths}
     if "up" in states:
@@ -119,9 +160,14 @@ def _together(paths: Sequence[dict[str, Any]]) -> str:
     return "down" if states == {"down"} else "unknown"
 
 
-def _seen(virtual_ips: Sequence[dict[str, Any]]) -> str:
+def _state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
     """Return the service network's state from the virtual IP probes, for when no heartbeats cross it."""
     readings = {vip["reading"] for vip in virtual_ips}
     if readings & {"held", "answered"}:
         return "up"
     return "down" if readings and readings <= {"no_carrier", "silent"} else "unknown"
+
+
+# Former names.
+diagram = draw_diagram
+describe = describe_diagram

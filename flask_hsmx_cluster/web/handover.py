@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 
 from flask import Response, redirect, request, stream_with_context, url_for
 
+from ..core.health.status import Status
+from ..core.health.text import active_gateway
+from ..core.i18n.formats import strip_prefix_length
+from ..core.node.api import MAX_REFUSAL, GetStatus, RecordRefusal
 from ..errors import ClusterError
-from ..text import status as words
-from ..values import Json
-from ..verbs import MAX_REFUSAL
-from .page import Answer, call, page, show_message
+from .page import Answer, page, send, show_message
 from .reached_address import connected_addresses
 
 log = logging.getLogger(__name__)
@@ -26,7 +27,14 @@ log = logging.getLogger(__name__)
 #: Time for an answer to reach the caller before the address moves, s.
 HEAD_START_S = 0.5
 #: When the waiting page goes on, s.
-NEXT_PAGE_S = 4
+NEXT_PAGE_DELAY_S = 4
+_ADDRESS_SOURCES: list[Callable[[Status], Iterable[str]]] = []
+
+
+def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
+    """Have a function list addresses that move with the role, besides the virtual IPs."""
+    if source not in _ADDRESS_SOURCES:
+        _ADDRESS_SOURCES.append(source)
 
 
 def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = False) -> Answer:
@@ -36,29 +44,34 @@ def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = Fal
     :param then: the endpoint of the next page.
     :param of_gateway: the action concerns the gateway that showed the form, and is still wanted if that is passive now.
     """
-    former = request.form.get("active", "")[:32]
-    next_page = url_for(then, moved_from=former or None)
-    if former:
-        status = call("status")
-        serving = words.active(status)
+    formerly_active = request.form.get("active", "")[:32]
+    next_page = url_for(then, moved_from=formerly_active or None)
+    if formerly_active:
+        status = send(GetStatus())
+        serving = active_gateway(status)
         # A browser repeats a request whose connection was reset. That must not undo the action.
-        if serving is not None and serving["id"] != former and not (of_gateway and status["node"]["id"] == former):
+        if (
+            serving is not None
+            and serving["id"] != formerly_active
+            and not (of_gateway and status["node"]["id"] == formerly_active)
+        ):
             return redirect(next_page, 303)
         will_move = status["readiness"]["ready"] or "force" in request.form
         if "watched" not in request.form and will_move and moves_with_role(status, connected_addresses()):
-            refresh = {"Refresh": f"{NEXT_PAGE_S}; url={next_page}"}
+            refresh = {"Refresh": f"{NEXT_PAGE_DELAY_S}; url={next_page}"}
             return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), act)
     show_message(act())
     return redirect(next_page, 303)
 
 
-def moves_with_role(status: Json, addresses: Collection[str]) -> bool:
+def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
     """Return whether this gateway loses one of these addresses with its role."""
     if status["node"]["role"] != "active" or not addresses:
         return False
-    settings = call("settings")["settings"] or {}
-    entries = [*status["virtual_ips"], *settings.get("networks", ()), *settings.get("aliases", ()), *status["pppoe"]]
-    return any(entry["address"] and words.bare(entry["address"]) in addresses for entry in entries)
+    moving = [vip["address"] for vip in status["virtual_ips"]]
+    for source in _ADDRESS_SOURCES:
+        moving += source(status)
+    return any(strip_prefix_length(address) in addresses for address in moving)
 
 
 def act_after(response: Response, act: Callable[[], object]) -> Response:
@@ -73,6 +86,6 @@ def act_after(response: Response, act: Callable[[], object]) -> Response:
         except ClusterError as error:
             log.warning("A request was accepted, but then refused: %s %s", error.message, error.remedy)
             with suppress(ClusterError):  # the agent may be gone, or of an earlier version
-                call("record_refusal", why=error.message[:MAX_REFUSAL], remedy=error.remedy[:MAX_REFUSAL])
+                send(RecordRefusal(why=error.message[:MAX_REFUSAL], remedy=error.remedy[:MAX_REFUSAL]))
 
     return Response(stream_with_context(send_then_act()), 202, response.headers)

@@ -7,13 +7,14 @@ from typing import Any, Literal
 from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
+from ..core.health.ports import PortJson
 from ..core.health.text import active_gateway, describe_unprobed
-from ..core.node.api import GetStatus
+from ..core.node.api import GetStatus, ListPorts
 from ..core.rpc.request import ControlRequest, Reply, unchecked_reply
 from ..core.web.masks import apply_masks, has_mask
 from ..core.web.state import state
 from ..core.web.status_parts import status_context
-from ..errors import ClusterError, RequestRefused
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, RequestRefused
 from ..translate import gettext as _
 from . import forms, live
 from .layout import render_page
@@ -57,7 +58,7 @@ def may_administer() -> bool:
     return state().allows("administer")
 
 
-def demand(form: Any) -> None:
+def demand(form: forms.BaseForm) -> None:
     """Validate a form that has only a button. Raise if its CSRF token is missing or expired."""
     if not form.validate_on_submit():
         raise RequestRefused(
@@ -73,7 +74,7 @@ def page(template: str, /, **context: Any) -> str:
     context.setdefault("may", may_administer())
     context.setdefault("actions", _action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
-    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _moved()
+    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
     context |= {
         "hsmx_navigation": build_menu(context["status"]),
         "ticking": live.ticking,
@@ -81,7 +82,7 @@ def page(template: str, /, **context: Any) -> str:
     return render_page(template, **context)
 
 
-def _moved() -> list[tuple[str, str]]:
+def _confirm_lost_handover() -> list[tuple[str, str]]:
     """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
     if not (former := request.args.get("moved_from")):
         return []
@@ -132,13 +133,12 @@ def say_saved(answer: dict[str, Any], paired: bool) -> None:
         show_message(describe_unprobed(answer["unprobed"]), "warn")
 
 
-def ports() -> list[dict[str, Any]]:
+def ports() -> list[PortJson]:
     """Return this gateway's network ports."""
-    found: list[dict[str, Any]] = call("ports")["ports"]
-    return found
+    return send(ListPorts())["ports"]
 
 
-def _action_forms() -> dict[str, Any]:
+def _action_forms() -> dict[str, forms.BaseForm]:
     """Return the small forms behind the buttons."""
     return {
         "plain": forms.ActionForm(formdata=None),
@@ -162,3 +162,12 @@ def json_error(error: ClusterError, code: int | None = None) -> Response:
 def wants_json() -> bool:
     """Return whether the request came from a program rather than from a person's browser."""
     return request.path.endswith(".json") or request.accept_mimetypes.best == "application/json"
+
+
+def show_error(error: ClusterError) -> Answer:
+    """Show what the agent refused, or that it does not run."""
+    if wants_json():
+        return json_error(error)
+    findings = error.findings if isinstance(error, ChecksFailed) else []
+    is_absent = isinstance(error, AgentUnavailable)
+    return page("agent_absent" if is_absent else "problem", error=error, findings=findings), http_status(error)

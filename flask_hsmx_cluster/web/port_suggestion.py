@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import ip_interface
-from typing import Any
 
 from flask import request
 
+from ..core.health.ports import PortJson
 from ..translate import gettext as _
 from ..values import Interface
 from .reached_address import parse_address, reached_addresses
@@ -22,15 +22,15 @@ class Proposal:
     why: str
 
 
-def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
+def proposed_port(ports: Sequence[PortJson]) -> Proposal | None:
     """Return the port through which the present request came, or None if that is unknown.
 
     The Host header is tried first, then the socket's local address, then the network that
     the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
     """
-    own = [(port["name"], _interface(text)) for port in ports for text in port["addresses"]]
+    own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
     for address in reached_addresses():
-        for name, interface in own:
+        for name, interface in own_addresses:
             if interface is not None and interface.ip == address:
                 return Proposal(
                     name,
@@ -43,7 +43,7 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
     browser = parse_address(request.remote_addr or "")
     if browser is None or browser.is_loopback:
         return None
-    for name, interface in own:
+    for name, interface in own_addresses:
         if interface is not None and browser in interface.network:
             return Proposal(
                 name,
@@ -56,7 +56,7 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
     return None
 
 
-def _interface(text: str) -> Interface | None:
+def _parse_interface(text: str) -> Interface | None:
     try:
         return ip_interface(text)
     except ValueError:

@@ -28,8 +28,8 @@ def connected_addresses() -> set[str]:
     The kernel then knows to which addresses the caller is connected. Its list may be long, so don't ask for each page.
     """
     addresses = reached_addresses()
-    if _host_address() is None and (caller := _caller()):
-        addresses += [local for local, remote in _connections() if remote == caller]
+    if _host_address() is None and (caller := _caller_address()):
+        addresses += [local for local, remote in _list_connections() if remote == caller]
     return {str(address) for address in addresses if not address.is_loopback}
 
 
@@ -48,13 +48,13 @@ def _socket_address() -> Address | None:
         return None
 
 
-def _caller() -> Address | None:
+def _caller_address() -> Address | None:
     """Return the client's address, from the proxy's header if the app has no ``ProxyFix``."""
     addresses = map(parse_address, (request.remote_addr or "", *reversed(request.access_route)))
     return next((address for address in addresses if address and not address.is_loopback), None)
 
 
-def _connections() -> Iterator[tuple[Address, Address]]:
+def _list_connections() -> Iterator[tuple[Address, Address]]:
     """Yield the local and the remote address of each established TCP connection."""
     for table in TCP_TABLES:
         with suppress(OSError), table.open() as lines:

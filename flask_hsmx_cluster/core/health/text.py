@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Literal
 
 from ...translate import gettext as _
@@ -63,3 +64,25 @@ def describe_unprobed(count: int) -> str:
         "alarm appears if another device uses one of them.",
         n=count,
     )
+
+
+@dataclass(frozen=True)
+class Row:
+    """A status row, for example of a service, hook or check.
+
+    :param age_s: the duration in its text that counts up on an open page.
+    """
+
+    kind: Kind
+    name: str
+    text: str
+    age_s: float | None = None
+
+    @property
+    def sign(self) -> str:
+        return SIGNS[self.kind]
+
+
+def peer_name(status: Status) -> str:
+    """Return the other gateway's name; empty if none has joined."""
+    return status["peer"]["name"] if status["peer"] else ""

@@ -27,7 +27,7 @@ Permission = Callable[[Action], bool]
 #: Returns the name of the present request's user; None or empty if there is none.
 UserName = Callable[[], str | None]
 #: Events fetched per request.
-EVENTS_AT_ONCE = 100
+EVENT_PAGE_SIZE = 100
 Part = TypeVar("Part")
 #: The key in ``app.extensions``.
 EXTENSION_KEY = "hsmx_cluster"
@@ -101,7 +101,7 @@ class AppState:
 
     @cached_property
     def event_feed(self) -> EventFeed:
-        return EventFeed(self.client, EVENTS_AT_ONCE)
+        return EventFeed(self.client, EVENT_PAGE_SIZE)
 
     def send_events(self, after: int | None) -> int:
         """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""

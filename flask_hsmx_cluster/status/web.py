@@ -5,31 +5,58 @@ from __future__ import annotations
 import gzip
 import time
 from collections.abc import Iterable
-from typing import Any
+from types import SimpleNamespace
+from typing import TypedDict
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
 from ..alarms import by_severity
+from ..core.health.status import Status
+from ..core.health.text import active_gateway, describe_failover
 from ..core.health.topics import topic_of
+from ..core.i18n.formats import format_duration
+from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.web.state import state
 from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, status_context
 from ..decision.bounds import Site
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError
+from ..errors import AgentUnavailable, ClusterError
+from ..pppoe import api as pppoe_api
 from ..sentence import Sentence
-from ..status.next_step import next_step
-from ..text import promise as promise_words
-from ..text import status as words
+from ..settings.api import GetSettings
+from ..text import promise as guarantees
+from ..text import status as text
 from ..translate import gettext as _
-from ..verbs import forced
-from . import forms, handover, live
-from .access import needs
-from .diagram import describe, diagram
-from .navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
-from .page import Answer, call, demand, http_status, json_error, may_administer, page, show_message, wants_json
+from ..web import forms, handover, live
+from ..web.access import needs
+from ..web.diagram import describe_diagram, draw_diagram
+from ..web.navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
+from ..web.page import (
+    Answer,
+    demand,
+    json_error,
+    may_administer,
+    page,
+    send,
+    show_message,
+)
+from .next_step import next_step
 
-#: How long a web worker answers "no news" without asking the agent again, s.
-TRUSTED_S = 1.0
-_LATEST = "hsmx_cluster.latest"
+#: How long a web worker answers "unchanged" without asking the agent again, s.
+MAX_VERSION_AGE_S = 1.0
+_VERSION_CACHE_KEY = "hsmx_cluster.latest"
+
+#: What the templates call. Hosts override templates, so these names stay.
+_GUARANTEE_TEXT = SimpleNamespace(
+    conditions=guarantees.list_conditions,
+    limits=guarantees.list_limits,
+)
+
+
+class RenderedParts(TypedDict):
+    """``page`` is the kind of page that the parts belong to."""
+
+    page: str
+    parts: dict[str, str]
 
 
 def register(blueprint: Blueprint) -> None:
@@ -46,7 +73,7 @@ def register(blueprint: Blueprint) -> None:
         ("/api/promise", api_get_promise, "GET"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    blueprint.register_error_handler(ClusterError, problem)
+    handover.add_moving_addresses(_list_moving_addresses)
     add_menu_entry(MenuEntry(MenuSection(10, Sentence("Status")), 10, Sentence("Status"), "index"))
     add_status_context(_status_context)
     add_status_parts("headline", "alarms", "diagram", "readiness", "virtual_ips", "actions", "notices", "inside")
@@ -54,31 +81,31 @@ def register(blueprint: Blueprint) -> None:
     add_status_parts("proofs", "paths", measured=True)
 
 
-def _status_context(status: dict[str, Any]) -> dict[str, Any]:
+def _status_context(status: Status) -> dict[str, object]:
     """Return the template context of the parts that show the status."""
     return {
         "status": status,
-        "drawing": diagram(status),
-        "drawing_text": describe(status),
-        "preference": words.preference_status(status),
-        "active": words.active(status),
+        "drawing": draw_diagram(status),
+        "drawing_text": describe_diagram(status),
+        "preference": text.describe_preference(status),
+        "active": active_gateway(status),
         "next_step": next_step(status),
         "place": topic_url,
         "alarms": [{**alarm, "topic": topic_of(alarm["key"])} for alarm in by_severity(status["alarms"])],
         "ticking": live.ticking,
         "may": may_administer(),
-        "may_take_over": (possible := words.may_take_over(status)),
-        "take_over_plan": words.take_over_plan(status) if possible else [],
+        "may_take_over": (possible := text.may_take_over(status)),
+        "take_over_plan": text.plan_takeover(status) if possible else [],
     }
 
 
-def problem(error: ClusterError) -> Answer:
-    """Show what the agent refused, or that it does not run."""
-    if wants_json():
-        return json_error(error)
-    findings = error.findings if isinstance(error, ChecksFailed) else []
-    absent = isinstance(error, AgentUnavailable)
-    return page("agent_absent" if absent else "problem", error=error, findings=findings), http_status(error)
+def _list_moving_addresses(status: Status) -> list[str]:
+    """Return the addresses of the shared networks, aliases and PPPoE connections."""
+    addresses = [connection["address"] for connection in pppoe_api.STATUS.of(status)]
+    if settings := send(GetSettings())["settings"]:
+        addresses += [network["address"] for network in settings.get("networks", ())]
+        addresses += [alias["address"] for alias in settings.get("aliases", ())]
+    return addresses
 
 
 # ---- status ----
@@ -92,8 +119,8 @@ def status_json() -> Answer:
     """
     try:
         if "seen" in request.args:
-            return _news(request.args["seen"], request.args.get("figures"))
-        status = call("status")
+            return _answer_poll(request.args["seen"], request.args.get("figures"))
+        status = send(GetStatus())
     except AgentUnavailable as error:
         if "parts" not in request.args and "seen" not in request.args:
             return json_error(error)
@@ -106,30 +133,30 @@ def status_json() -> Answer:
         response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
         response.status_code = 503
         return response
-    return jsonify(status | _parts(status, PARTS) if "parts" in request.args else status)
+    return jsonify({**status, **_render_parts(status, PARTS)} if "parts" in request.args else status)
 
 
-def _news(seen: str, figures: str | None) -> Answer:
+def _answer_poll(page_version: str, figures: str | None) -> Answer:
     """Return 204 if the page is current, else the parts that it needs.
 
     :param figures: it wants the measurements anyway; ``all``: those of the agent's inside too.
     """
-    latest, until = current_app.extensions.get(_LATEST, ("", 0.0))
-    if figures is None and seen == latest and time.monotonic() < until:
+    latest, until = current_app.extensions.get(_VERSION_CACHE_KEY, ("", 0.0))
+    if figures is None and page_version == latest and time.monotonic() < until:
         return "", 204
-    status = call("status")
+    status = send(GetStatus())
     latest = live.version(status)
-    current_app.extensions[_LATEST] = latest, time.monotonic() + TRUSTED_S
-    if figures is None and seen == latest:
+    current_app.extensions[_VERSION_CACHE_KEY] = latest, time.monotonic() + MAX_VERSION_AGE_S
+    if figures is None and page_version == latest:
         return "", 204
-    names = PARTS if seen != latest else (*MEASURED_PARTS, "inside") if figures == "all" else MEASURED_PARTS
-    serving = words.active(status)
+    names = PARTS if page_version != latest else (*MEASURED_PARTS, "inside") if figures == "all" else MEASURED_PARTS
+    serving = active_gateway(status)
     response = jsonify(
         version=latest,
         node=status["node"]["id"],
         active=serving and serving["id"],
         paired=status["peer"] is not None,
-        **_parts(status, names),
+        **_render_parts(status, names),
     )
     if request.accept_encodings["gzip"]:  # the parts hold no secret that their length could give away
         response.set_data(gzip.compress(response.get_data(), 6))
@@ -137,7 +164,7 @@ def _news(seen: str, figures: str | None) -> Answer:
     return response
 
 
-def _parts(status: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
+def _render_parts(status: Status, names: Iterable[str]) -> RenderedParts:
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
     context = status_context(status)
@@ -153,7 +180,7 @@ def _parts(status: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
 @needs("administer")
 def failover_page() -> Answer:
     """Say what a failover will do."""
-    return page("failover", status=call("status"))
+    return page("failover", status=send(GetStatus()))
 
 
 @needs("administer")
@@ -161,13 +188,13 @@ def failover() -> Answer:
     """Fail over."""
     form = forms.FailoverForm()
     demand(form)
-    return handover.perform(lambda: words.failed_over(call("failover", **forced(form.force.data))))
+    return handover.perform(lambda: describe_failover(send(FailOver(force=True) if form.force.data else FailOver())))
 
 
 @needs("administer")
 def maintenance_page() -> Answer:
     """Say what maintenance will do."""
-    return page("maintenance", status=call("status"))
+    return page("maintenance", status=send(GetStatus()))
 
 
 @needs("administer")
@@ -177,12 +204,13 @@ def maintenance() -> Answer:
     demand(form)
 
     def begin() -> str:
-        answer = call("maintenance", on=True, duration_s=int(form.duration_s.data), **forced(form.force.data))
-        return _("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"]))
+        forced = {"force": True} if form.force.data else {}
+        result = send(SetMaintenance(on=True, duration_s=int(form.duration_s.data), **forced))
+        return _("Maintenance is on for %(time)s.", time=format_duration(result["left_s"]))
 
     if form.on.data == "1":
         return handover.perform(begin, of_gateway=True)
-    call("maintenance", on=False)
+    send(SetMaintenance(on=False))
     show_message(_("Maintenance is off. This gateway takes over again if the other gateway fails."))
     return redirect(url_for(".index"), 303)
 
@@ -190,7 +218,7 @@ def maintenance() -> Answer:
 @needs("administer")
 def take_over_page() -> Answer:
     """Show the risks of a forced takeover."""
-    return page("take_over", form=forms.TakeOverForm(formdata=None), status=call("status"))
+    return page("take_over", form=forms.TakeOverForm(formdata=None), status=send(GetStatus()))
 
 
 @needs("administer")
@@ -198,8 +226,8 @@ def take_over() -> Answer:
     """End the wait for a silent peer, and take over."""
     form = forms.TakeOverForm()
     if not form.validate_on_submit():
-        return page("take_over", form=form, status=call("status")), 422
-    call("take_over", by=form.by.data)
+        return page("take_over", form=form, status=send(GetStatus())), 422
+    send(TakeOver(by=form.by.data))
     show_message(_("This gateway is taking over the virtual IPs."))
     return redirect(url_for(".index"), 303)
 
@@ -210,21 +238,21 @@ def take_over() -> Answer:
 @needs("view")
 def promise() -> Answer:
     """Show what each fault may cost with the present settings."""
-    site, held = _site()
-    return page("promise", site=site, formed=held["formed"], promises=promise_words.promises(site), say=promise_words)
+    site, is_formed = _fetch_site()
+    return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)
 
 
 @needs("view")
 def api_get_promise() -> Response:
     """Return the guarantees as JSON."""
     try:
-        site, held = _site()
+        site, is_formed = _fetch_site()
     except ClusterError as error:
         return json_error(error)
-    return jsonify(promise_words.as_dict(site, held["formed"]))
+    return jsonify(guarantees.guarantees_to_json(site, is_formed))
 
 
-def _site() -> tuple[Site, dict[str, Any]]:
-    status = call("status")
-    held = call("settings")
-    return promise_words.site_of(status, held["settings"] if held["formed"] else None), held
+def _fetch_site() -> tuple[Site, bool]:
+    status = send(GetStatus())
+    current = send(GetSettings())
+    return guarantees.site_of(status, current["settings"] if current["formed"] else None), current["formed"]

@@ -1,0 +1,9 @@
+"""The titles of this feature's events."""
+
+from ..core.health.titles import EVENT_TITLES
+from ..sentence import Sentence
+
+EVENT_TITLES.update(
+    files_aside=Sentence("Files archived"),
+    files_allowed=Sentence("File deletions approved"),
+)

@@ -1,0 +1,51 @@
+"""The titles of this feature's events and alarms."""
+
+from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
+from ..sentence import Sentence
+
+EVENT_TITLES.update(
+    data_late=Sentence("Database was slow to take over"),
+    data_not_writable=Sentence("Database not writable"),
+    data_stale=Sentence("Data may be outdated"),
+    data_not_kept=Sentence("Writes refused briefly"),
+    degraded=Sentence("Writes confirmed by one gateway only"),
+    synchronous=Sentence("Writes confirmed by both gateways"),
+    copy_begun=Sentence("Initial copy started"),
+    copy_done=Sentence("Initial copy complete"),
+    follow_failed=Sentence("Replication failed"),
+    rejoined=Sentence("Resync complete"),
+    verified=Sentence("Data compared: equal"),
+    verify_differs=Sentence("Data compared: different"),
+    verify_undecided=Sentence("Data compared: could not tell"),
+    migration=Sentence("Migration"),
+    data_repaired=Sentence("Data repaired"),
+    verify_failed=Sentence("Data comparison failed"),
+    quarantined=Sentence("Rows quarantined"),
+    reapplied=Sentence("Quarantined rows applied again"),
+    discarded=Sentence("Quarantined rows discarded"),
+    restored=Sentence("Rows returned to quarantine"),
+    quarantine_deleted=Sentence("Rows deleted from quarantine"),
+    aside_deleted=Sentence("Archived data deleted"),
+)
+ALARM_TITLES.update(
+    database=Sentence("database"),
+    stale=Sentence("data may be outdated"),
+    stale_wait=Sentence("waiting, data may be outdated"),
+    degraded=Sentence("writes confirmed by one gateway only"),
+    wal_kept=Sentence("WAL kept for the other gateway"),
+    apply_stopped=Sentence("changes that cannot be applied"),
+    apply_blocked=Sentence("changes that wait for a lock"),
+    data_behind=Sentence("replication is behind"),
+    not_following=Sentence("replication stopped"),
+    scopes_differ=Sentence("shared tables differ"),
+    scopes_kept=Sentence("undeclared tables are still shared"),
+    data_problem=Sentence("database"),
+    database_commit_mode=Sentence("database"),
+    database_configuration=Sentence("database"),
+    database_session_default=Sentence("database"),
+    database_login=Sentence("database"),
+    database_lost=Sentence("database has lost rows"),
+    database_restored=Sentence("database"),
+    database_untested=Sentence("database"),
+    database_disk=Sentence("disk nearly full"),
+)

@@ -1,0 +1,64 @@
+"""The names that every template can use. Hosts override templates, so these names stay."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from ..core.health import text as health_text
+from ..core.i18n import formats
+from ..extension import state
+from ..peer import text as membership_text
+from ..replication import text as replication_text
+from ..text import status as status_text
+from ..translate import TEMPLATE_NAMES
+
+WORDS = SimpleNamespace(
+    duration=formats.format_duration,
+    milliseconds=formats.format_milliseconds,
+    size=formats.format_size,
+    join=formats.join_with_and,
+    visible=formats.escape_controls,
+    with_code=formats.mark_up_code,
+    bare=formats.strip_prefix_length,
+    role=health_text.describe_role,
+    active=health_text.active_gateway,
+    link_name=health_text.describe_link,
+    path_state=health_text.describe_path_state,
+    failed_over=health_text.describe_failover,
+    addresses=health_text.list_virtual_ips,
+    SIGNS=health_text.SIGNS,
+    NOT_POSTGRESQL=replication_text.NOT_POSTGRESQL,
+    SHARED=replication_text.SHARING_MODES,
+    shared=replication_text.describe_sharing,
+    table_count=replication_text.describe_table_counts,
+    left=membership_text.describe_departure,
+    leave_plan=membership_text.plan_leave,
+    replace_plan=membership_text.plan_replace,
+    notice=status_text.describe_unreplicated,
+    headline=status_text.describe_headline,
+    condition=status_text.rate_condition,
+    since=status_text.describe_active_since,
+    details=status_text.list_details,
+    faults=status_text.list_faults,
+    readiness=status_text.describe_readiness,
+    obstacles=status_text.list_obstacles,
+    proof_line=status_text.split_proof_text,
+    step=status_text.describe_step,
+    reading=status_text.describe_probe,
+    failover_plan=status_text.plan_failover,
+    maintenance_plan=status_text.plan_maintenance,
+    preference_status=status_text.describe_preference,
+    take_over_plan=status_text.plan_takeover,
+    may_take_over=status_text.may_take_over,
+)
+
+
+def template_names() -> dict[str, object]:
+    config = state().config
+    return {
+        **TEMPLATE_NAMES,
+        "words": WORDS,
+        "hsmx_base": config.base_template,
+        "network_settings_url": config.network_settings_url,
+        "firewall_url": config.firewall_url,
+    }
