@@ -61,7 +61,7 @@ def context(browser: Any) -> Iterator[Any]:
     context.close()
 
 
-def test_formed_changed_and_failed_over_by_the_pages(context: Any, demo: SimpleNamespace) -> None:
+def test_a_pair_is_formed_changed_and_failed_over_in_the_browser(context: Any, demo: SimpleNamespace) -> None:
     errors: list[str] = []
     context.on("weberror", lambda error: errors.append(str(error.error)))
     a = logged_in(context, demo.a)

@@ -40,7 +40,9 @@ def site(tmp_path: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize(("view", "script"), [("desktop, light", True), ("phone, dark", False)])
-def test_fetched_corrected_saved_and_read_back(browser: Any, site: str, view: str, script: bool) -> None:
+def test_interfaces_are_fetched_corrected_saved_and_read_back_in_the_browser(
+    browser: Any, site: str, view: str, script: bool
+) -> None:
     page = logged_in(browser, site, **VIEWS[view])
     if not script:  # the page is measured by scripts of its own, so that only ours is kept away
         page.route("**/*.js", lambda route: route.abort())

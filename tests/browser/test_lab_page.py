@@ -22,7 +22,7 @@ def page(browser: Any, lab_page: str) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_it_looks_right(browser: Any, lab_page: str, view: str) -> None:
+def test_the_lab_page_has_no_layout_faults(browser: Any, lab_page: str, view: str) -> None:
     context = browser.new_context(**VIEWS[view])
     page = context.new_page()
     complaints: list[str] = []
@@ -62,12 +62,12 @@ def test_power_off_moves_the_address_and_says_so(page: Any, bench: FakeBench) ->
     assert bench.acts == [("power_off", "a", "")]
 
 
-def test_a_refusal_is_shown_in_its_words(page: Any) -> None:
+def test_the_lab_page_shows_the_text_of_a_refusal(page: Any) -> None:
     page.click("#card-a >> text=Fail over")
     page.wait_for_selector("text=The passive gateway is not ready.")
 
 
-def test_another_site_may_not_touch_the_lab(page: Any, lab_page: str, bench: FakeBench) -> None:
+def test_the_lab_page_refuses_cross_site_requests(page: Any, lab_page: str, bench: FakeBench) -> None:
     assert page.request.post(f"{lab_page}/act", data={"action": "power_off", "gateway": "a"}).status == 403
     assert page.request.get(f"{lab_page}/state.json", headers={"Host": "evil.example"}).status == 403
     assert page.request.post(f"{lab_page}/act", data={"action": 1}, headers={"X-Lab": "1"}).status == 400

@@ -54,7 +54,7 @@ def page(browser: Any, pair: SimpleNamespace) -> Iterator[Any]:
     assert not errors
 
 
-def test_added_changed_removed_and_moved(page: Any, pair: SimpleNamespace) -> None:
+def test_networks_are_added_changed_removed_and_moved_in_the_browser(page: Any, pair: SimpleNamespace) -> None:
     lab = pair.lab
     paste_aliases(page, pair)
     only_on(lab, lab.a, ALIASES)

@@ -81,7 +81,7 @@ def faulty() -> Iterator[Runner]:
     runner.close()
 
 
-def test_what_was_apologised_for_is_found_where_nothing_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unexpected_failure_is_detected_without_a_log_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     """As where the engine runs, which shows nothing but its own lines."""
     monkeypatch.setattr(logging.getLogger(), "level", logging.CRITICAL)
     logging.getLogger("flask_hsmx_cluster").manager._clear_cache()  # type: ignore[attr-defined]
@@ -92,13 +92,13 @@ def test_what_was_apologised_for_is_found_where_nothing_is_logged(monkeypatch: p
 
 
 @pytest.mark.parametrize("data", [b"raise", b"apologise", b"change", b"slow"])
-def test_a_promise_that_is_not_kept_is_found(faulty: Runner, data: bytes) -> None:
+def test_a_broken_fuzz_invariant_is_detected(faulty: Runner, data: bytes) -> None:
     with pytest.raises((Broken, KeyError)):
         faulty.run(data)
     faulty.run(b"harmless")
 
 
-def test_what_one_target_was_given_can_be_timed_on_a_new_one() -> None:
+def test_a_fuzz_input_can_be_timed_on_a_fresh_target() -> None:
     given = targets.load("peer_message")
     new = Runner(targets.load("peer_message"))
     try:
@@ -127,7 +127,7 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
     assert 0 < told["longest_ms"] < 1000 * MAX_S
 
 
-def test_what_holds_a_long_list_many_times_is_written_no_further_than_needed() -> None:
+def test_serialising_a_repeated_long_list_stops_at_the_size_limit() -> None:
     row: list[object] = ["10.0.0.9"] * 3000
     assert len(_written([[row] * 3000] * 3000, 1000)) < 2000
 
@@ -139,7 +139,7 @@ def test_the_same_seed_makes_the_same_input() -> None:
     assert len(set(found)) > 100
 
 
-def test_a_long_list_is_not_made_a_thousand_times_as_long_first() -> None:
+def test_mutating_a_long_list_stays_within_the_size_limit() -> None:
     message = json.dumps([0] * 20_000).encode()
     tracemalloc.start()
     mutated(message, (), True, 65_536, seed=1888)  # which does just that

@@ -146,7 +146,7 @@ def gateway(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
         "ip link set vm-guests arp off",
     ],
 )
-def test_a_setting_that_mutes_a_shared_address_is_restored(gateway: Gateway, change: str) -> None:
+def test_a_sysctl_that_silences_a_shared_address_is_restored(gateway: Gateway, change: str) -> None:
     gateway.share(virtual_mac=True)
     gateway.claim()
     assert gateway.alarms() == []
@@ -158,7 +158,7 @@ def test_a_setting_that_mutes_a_shared_address_is_restored(gateway: Gateway, cha
     assert [event[0] for event in gateway.events] == ["sysctl_restored"]
 
 
-def test_other_ports_keep_a_setting_that_leaves_conf_all(gateway: Gateway) -> None:
+def test_restoring_conf_all_keeps_the_sysctl_on_other_ports(gateway: Gateway) -> None:
     gateway.share()
     gateway.namespace.sysctl({"net/ipv4/conf/all/arp_filter": 1})
     gateway.manager.check()
@@ -215,7 +215,7 @@ def test_only_the_active_gateway_proxies_ndp(gateway: Gateway) -> None:
     assert gateway.resolved(ROUTER6) == set()
 
 
-def test_a_dead_agents_permit_to_proxy_expires(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_proxy_permit_expires_when_the_agent_is_dead(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy_guard, "PERMIT_TIMEOUT_S", 1)
     gateway.share()
     gateway.namespace.sysctl({"net/ipv4/conf/guests/proxy_arp": 1})
@@ -224,7 +224,7 @@ def test_a_dead_agents_permit_to_proxy_expires(gateway: Gateway, monkeypatch: py
     wait_until(lambda: gateway.resolved(FOREIGN, VIRTUAL_IP) == {VIRTUAL_IP})
 
 
-def test_the_proxy_guard_is_restored_and_goes_with_the_cluster(gateway: Gateway) -> None:
+def test_the_proxy_guard_is_restored_and_removed_on_leaving(gateway: Gateway) -> None:
     gateway.share(f"{ROUTER}/16")
     gateway.namespace.sysctl({"net/ipv4/conf/guests/proxy_arp": 1})
     gateway.manager.check()
@@ -306,7 +306,9 @@ def test_a_socket_on_the_port_receives_packets_for_the_virtual_mac(gateway: Gate
 
 
 @pytest.mark.parametrize(("options", "alarms"), [([], []), (["--bind-interfaces"], ["virtual_mac_guests"])])
-def test_dnsmasq_on_the_port_is_served_or_named(gateway: Gateway, options: list[str], alarms: list[str]) -> None:
+def test_dnsmasq_bound_to_the_port_works_or_raises_an_alarm(
+    gateway: Gateway, options: list[str], alarms: list[str]
+) -> None:
     argv = ["dnsmasq", "-k", "-C", "/dev/null", "--pid-file=", "--no-resolv", "-i", "guests", *options]
     with subprocess.Popen(argv) as dnsmasq:
         try:

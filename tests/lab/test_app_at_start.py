@@ -49,7 +49,7 @@ def restart_agent(gateway: Gateway) -> None:
     gateway.wait_until_ready(120)
 
 
-def test_an_agent_starts_without_its_app_and_takes_it_up_later() -> None:
+def test_an_agent_starts_without_its_app_and_loads_it_later() -> None:
     with Lab(app=APP) as lab:
         gateway = lab.a
         gateway.start_agent()
@@ -76,7 +76,7 @@ def lab() -> Iterator[Lab]:
 
 @needs_postgres
 @pytest.mark.thorough
-def test_a_slow_app_is_taken_up_without_a_failover(lab: Lab) -> None:
+def test_a_slow_app_is_loaded_without_a_failover(lab: Lab) -> None:
     active = in_order(lab)
     term = active.call("status")["node"]["term"]
     at_start(active, f"import time; time.sleep(25); {new_version('5.2.04')}")

@@ -80,7 +80,9 @@ def holders(lab: Lab) -> list[str]:
     return [gateway.name for gateway in lab.gateways if gateway.holds(lab.virtual_ip)]
 
 
-def test_cut_off_from_each_other_one_serves_and_is_followed_when_it_dies(lab: ArbiterLab) -> None:
+def test_with_an_arbiter_only_one_partitioned_gateway_serves_and_the_other_takes_over_when_it_dies(
+    lab: ArbiterLab,
+) -> None:
     lab.separate()
     words = {"granted": "active", "denied": "passive"}
     wait_until(lambda: {arbiter(gateway)["word"] for gateway in lab.gateways} == {*words}, lambda: str(seen(lab)))
@@ -96,7 +98,7 @@ def test_cut_off_from_each_other_one_serves_and_is_followed_when_it_dies(lab: Ar
 
 
 @pytest.mark.thorough
-def test_while_it_is_away_nothing_moves_and_those_that_are_cut_off_decide_as_without_it(lab: ArbiterLab) -> None:
+def test_an_unreachable_optional_arbiter_causes_no_failover_and_changes_no_decision(lab: ArbiterLab) -> None:
     before = [claims(gateway) for gateway in lab.gateways]
     lab.arbiter.kill()
     wait_until(lambda: not any(arbiter(gateway)["answers"] for gateway in lab.gateways))
@@ -111,7 +113,7 @@ def test_while_it_is_away_nothing_moves_and_those_that_are_cut_off_decide_as_wit
 
 
 @pytest.mark.thorough
-def test_where_it_is_required_the_one_that_it_does_not_hear_lets_go_first(lab: ArbiterLab) -> None:
+def test_a_gateway_that_loses_the_required_arbiter_releases_its_addresses_first(lab: ArbiterLab) -> None:
     for gateway in (lab.b, lab.a):
         lab.arbiter.state_at(gateway, required=True)
         gateway.signal_agent(SIGTERM)

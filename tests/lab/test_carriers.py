@@ -73,7 +73,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.mark.parametrize("state", ["up", "down"])
 @pytest.mark.parametrize("change", ["first", "later"])
-def test_a_carrier_that_changes_while_settings_come_into_force_is_known(
+def test_a_carrier_change_while_settings_are_applied_is_noticed(
     lab: Lab, tmp_path: Path, change: str, state: str
 ) -> None:
     """The passive gateway believed in a port without carrier from its start on, and never took over."""

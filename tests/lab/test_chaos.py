@@ -38,7 +38,7 @@ def place() -> Iterator[Site]:
         yield place
 
 
-def test_green_is_true_after_a_few_seeded_changes(tmp_path: Path) -> None:
+def test_a_ready_status_is_true_after_seeded_changes(tmp_path: Path) -> None:
     kinds = ("standby_names_reset", "wan_cable_pulled", "server_tuned")
     drawn = draw_episodes(SEED, kinds=kinds, sides=["active"], wans=["own"])
     run = Run(tmp_path, EARLY)
@@ -62,7 +62,7 @@ def test_the_judge_catches_a_false_green_of_version_0_2(tmp_path: Path, monkeypa
 
 
 @pytest.mark.thorough
-def test_a_few_seeded_faults(place: Site, tmp_path: Path) -> None:
+def test_seeded_faults_break_no_invariant(place: Site, tmp_path: Path) -> None:
     path = tmp_path / "run.jsonl"
     for episode in itertools.islice(episodes(SEED, KINDS), EPISODES):
         run_episode(place, episode).append_to(path)

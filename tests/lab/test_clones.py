@@ -51,7 +51,7 @@ def copy_of(lab: Lab, gateway: Gateway, same_machine: bool) -> Iterator[Gateway]
         run(["ip", "netns", "delete", copy.namespace.name])
 
 
-def test_a_copy_of_the_disk_alone_stays_out(lab: Lab) -> None:
+def test_a_cloned_disk_stays_out_of_the_cluster(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=False) as copy:
         assert within(10, lambda: "foreign_machine" in alarm_keys(copy)), copy.log("agent")[-2000:]
         assert copy.role() == "standalone"
@@ -59,7 +59,7 @@ def test_a_copy_of_the_disk_alone_stays_out(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone(lab: Lab) -> None:
+def test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=True) as copy:
         for each in (lab.b, copy):
             assert within(20, lambda each=each: "clone" in alarm_keys(each)), each.log("agent")[-2000:]

@@ -87,7 +87,7 @@ def alarm_keys(gateway: Gateway) -> set[str]:
 # One gateway dies ------------------------------------------------------------------------------------------
 
 
-def test_power_off_and_no_fail_back(lab: Lab) -> None:
+def test_a_power_off_fails_over_without_failback(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -102,7 +102,7 @@ def test_power_off_and_no_fail_back(lab: Lab) -> None:
     assert holders(lab) == ["b"]
 
 
-def test_ipv6_moves_too(lab: Lab) -> None:
+def test_an_ipv6_virtual_ip_fails_over(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip6) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -110,7 +110,7 @@ def test_ipv6_moves_too(lab: Lab) -> None:
     lab.faults.power_on(lab.a)
 
 
-def test_killed_agent(lab: Lab, watch: AddressWatch) -> None:
+def test_a_killed_agent_causes_a_failover(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.kill_agent(lab.a)
     with ArpWatch(lab.client, lab.virtual_ip) as arp:
         assert within(LEASE_S + MARGIN_S, lambda: lab.b.role() == "active"), lab.b.log("agent")
@@ -145,7 +145,7 @@ def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
         change(before)
 
 
-def test_killed_and_restarted_within_its_lease_goes_on(lab: Lab, watch: AddressWatch) -> None:
+def test_an_agent_restarted_within_its_lease_stays_active(lab: Lab, watch: AddressWatch) -> None:
     with a_lease_of(lab, 30):
         term = lab.a.call("status")["node"]["term"]
         at = lab.faults.kill_agent(lab.a)
@@ -184,7 +184,7 @@ def test_short_freeze_moves_nothing(lab: Lab) -> None:
 # One gateway hands over ------------------------------------------------------------------------------------
 
 
-def test_request_from_either_side(lab: Lab, watch: AddressWatch) -> None:
+def test_a_failover_can_be_requested_on_either_gateway(lab: Lab, watch: AddressWatch) -> None:
     at = time.monotonic()
     assert lab.a.cli("failover")["to"] == "gateway-b"
     assert roles(lab) == {"a": "passive", "b": "active"}
@@ -219,7 +219,7 @@ def test_sigterm_hands_over_before_it_leaves(lab: Lab, watch: AddressWatch) -> N
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_maintenance_hands_over_and_keeps_off(lab: Lab) -> None:
+def test_maintenance_hands_over_and_blocks_takeover(lab: Lab) -> None:
     lab.a.cli("maintenance", "on")
     assert within(1, lambda: roles(lab) == {"a": "passive", "b": "active"})
     try:
@@ -235,7 +235,7 @@ def test_maintenance_hands_over_and_keeps_off(lab: Lab) -> None:
 # Cables ----------------------------------------------------------------------------------------------------
 
 
-def test_lan_cable(lab: Lab, watch: AddressWatch) -> None:
+def test_a_pulled_lan_cable_causes_a_failover(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.pull(lab.a, "lan")
     assert within(1, lambda: lab.b.role() == "active")
     assert "had a fault (no cable or carrier on lan0" in lab.b.call("status")["node"]["why"]
@@ -246,7 +246,7 @@ def test_lan_cable(lab: Lab, watch: AddressWatch) -> None:
     assert lab.b.role() == "active", "equal health never moves the role"
 
 
-def test_sync_cable_then_backup_cable_move_nothing(lab: Lab) -> None:
+def test_pulling_the_sync_and_backup_cables_causes_no_failover(lab: Lab) -> None:
     before = last_event(lab.b)
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
@@ -258,7 +258,7 @@ def test_sync_cable_then_backup_cable_move_nothing(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: Lab) -> None:
+def test_a_full_partition_causes_split_brain_and_heals(lab: Lab) -> None:
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
     lab.faults.isolate()
@@ -270,7 +270,7 @@ def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: La
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("others", [False, True])
-def test_dead_lan_with_carrier_up(lab: Lab, others: bool) -> None:
+def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> None:
     """Rule 1: the active's port is moved to another network; heartbeats over sync are fine.
 
     :param others: somebody is heard in that network, too; that is told apart once the neighbours are learned.
@@ -293,7 +293,7 @@ def test_dead_lan_with_carrier_up(lab: Lab, others: bool) -> None:
     assert holders(lab) == ["b"]
 
 
-def test_blind_port_does_not_claim(lab: Lab) -> None:
+def test_a_port_that_receives_nothing_does_not_take_over(lab: Lab) -> None:
     """Rule 2: the passive's port bounces behind a blocking spanning tree while all other wires are cut."""
     lab.faults.pull(lab.b, "lan")
     time.sleep(0.5)
@@ -335,14 +335,14 @@ def test_a_guest_with_the_address_delays_no_failover(lab: Lab) -> None:
         lab.faults.power_on(lab.a)
 
 
-def test_what_somebody_takes_from_the_kernel_is_put_back(lab: Lab) -> None:
+def test_a_deleted_virtual_ip_is_restored(lab: Lab) -> None:
     for address in (f"{lab.virtual_ip}/32", f"{lab.virtual_ip6}/128"):
         lab.a.namespace.run("ip", "addr", "del", address, "dev", "lan0")
     assert within(1, lambda: lab.a.holds(lab.virtual_ip) and lab.a.holds(lab.virtual_ip6))
     assert lab.a.call("status")["counters"]["mended"] > 0
 
 
-def test_what_somebody_adds_on_the_passive_is_removed(lab: Lab) -> None:
+def test_a_virtual_ip_added_on_the_passive_gateway_is_removed(lab: Lab) -> None:
     lab.b.namespace.run("ip", "addr", "add", f"{lab.virtual_ip}/32", "dev", "lan0")
     assert within(1, lambda: not lab.b.holds(lab.virtual_ip))
     assert roles(lab) == {"a": "active", "b": "passive"}
@@ -414,7 +414,7 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
     assert grown_kb < 1024
 
 
-def test_a_recording_is_no_sign_of_life(lab: Lab) -> None:
+def test_replayed_heartbeats_do_not_delay_a_failover(lab: Lab) -> None:
     """The dead active's last heartbeats, sent on by a guest of the network, prevent no take-over."""
     frames = _capture(lab.a.namespace, "lan0", 20)
     wire = _raw(lab.client, "lan0")
@@ -430,7 +430,7 @@ def test_a_recording_is_no_sign_of_life(lab: Lab) -> None:
     lab.faults.power_on(lab.a)
 
 
-def test_two_that_boot_together_end_with_exactly_one(lab: Lab, watch: AddressWatch) -> None:
+def test_two_gateways_that_boot_together_elect_one_active(lab: Lab, watch: AddressWatch) -> None:
     for gateway in lab.gateways:
         lab.faults.power_off(gateway)
     at = time.monotonic()
@@ -442,7 +442,7 @@ def test_two_that_boot_together_end_with_exactly_one(lab: Lab, watch: AddressWat
 
 
 @pytest.mark.thorough
-def test_alone_after_a_cold_boot(lab: Lab) -> None:
+def test_a_gateway_that_boots_alone_becomes_active(lab: Lab) -> None:
     for gateway in lab.gateways:
         lab.faults.power_off(gateway)
     lab.faults.power_on(lab.b)
@@ -524,7 +524,7 @@ def _hostile(dice: random.Random, frames: list[bytes], others: list[bytes]) -> l
     return payloads
 
 
-def test_known_neighbours_are_told_by_unicast_too(lab: Lab) -> None:
+def test_known_neighbours_get_unicast_announcements(lab: Lab) -> None:
     """Rule 12: some wireless controllers drop broadcast ARP."""
     with lab.client.entered():
         listener = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806))

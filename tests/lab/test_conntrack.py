@@ -62,7 +62,7 @@ def seen_from_outside(gateway: Gateway, lab: Lab) -> str:
 
 
 @pytest.mark.parametrize("how", [pytest.param("request", marks=pytest.mark.thorough), "poweroff"])
-def test_open_connections_survive(lab: Lab, how: str) -> None:
+def test_open_connections_survive_a_failover(lab: Lab, how: str) -> None:
     active = connections_told(lab)
     survived, _ = move(lab, active, how)
     assert survived
@@ -122,7 +122,7 @@ def test_a_closed_port_is_an_alarm_on_both_gateways(lab: Lab) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("port", ["sync0", "backup0"])
-def test_one_closed_link_is_named_and_connections_go_over_the_other(lab: Lab, port: str) -> None:
+def test_conntrackd_uses_the_other_link_if_one_is_blocked_and_raises_an_alarm(lab: Lab, port: str) -> None:
     active = connections_told(lab)
     with closed(lab.other(active), port):
         assert within(50, lambda: alarms_are(lab, "conntrack_link"))
@@ -152,7 +152,7 @@ def test_the_passive_gateway_reaches_the_outside_through_the_active_one(lab: Lab
     assert shown_of(active, "passive_internet")["state"] == "lending"
 
 
-def test_no_guest_goes_that_way(lab: Lab) -> None:
+def test_guests_cannot_use_the_passive_gateways_internet_route(lab: Lab) -> None:
     passive = lab.other(wait_for_roles(lab))
     lan = passive.address("lan0").partition("/")[0]
     lab.client.ip(f"route replace {lab.outside}/32 via {lan}")
@@ -165,7 +165,7 @@ def test_no_guest_goes_that_way(lab: Lab) -> None:
         lab.client.ip(f"route del {lab.outside}/32 via {lan}")
 
 
-def test_the_way_out_changes_sides_with_the_role(lab: Lab) -> None:
+def test_passive_internet_access_follows_the_role(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
     active.call("failover")

@@ -28,13 +28,13 @@ def active(lab: Lab) -> Gateway:
     return in_order(lab)
 
 
-def test_what_is_written_on_the_active_is_on_both(lab: Lab, active: Gateway) -> None:
+def test_rows_written_on_the_active_gateway_are_replicated(lab: Lab, active: Gateway) -> None:
     with connect(active) as connection:
         number = sell(connection)
     assert number in vouchers(active) and number in vouchers(lab.other(active)), "confirmed by both: at once"
 
 
-def test_the_passive_refuses_shared_data_and_takes_its_own(lab: Lab, active: Gateway) -> None:
+def test_the_passive_gateway_refuses_shared_writes_and_accepts_local_ones(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with connect(passive) as connection:
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction, match="not the active one"):
@@ -56,7 +56,7 @@ def test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice(lab: Lab,
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
 
 
-def test_a_hand_over_to_a_database_that_stands_still_is_refused_and_no_write_is(lab: Lab, active: Gateway) -> None:
+def test_a_handover_to_a_stalled_database_is_refused_and_writes_continue(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     passive.postgres_in_place().freeze()
     try:
@@ -97,7 +97,7 @@ def test_a_returning_gateway_follows_by_itself(lab: Lab, active: Gateway) -> Non
     assert missed <= vouchers(lab.other(active))
 
 
-def test_a_passive_that_is_lost_holds_up_nobody_for_long(lab: Lab, active: Gateway) -> None:
+def test_a_lost_passive_gateway_blocks_commits_only_briefly(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
         time.sleep(0.5)
         before = len(writers.acknowledged)
@@ -109,7 +109,7 @@ def test_a_passive_that_is_lost_holds_up_nobody_for_long(lab: Lab, active: Gatew
     assert "degraded" in kinds
 
 
-def test_a_database_that_died_on_the_passive_is_waited_for_no_longer(lab: Lab, active: Gateway) -> None:
+def test_commits_stop_waiting_for_a_dead_passive_database(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     passive.postgres_in_place().kill()
     with connect(active) as connection:
@@ -122,7 +122,7 @@ def test_a_database_that_died_on_the_passive_is_waited_for_no_longer(lab: Lab, a
     assert vouchers(active) == vouchers(passive), (kept, [one.call("status")["data"] for one in lab.gateways])
 
 
-def test_both_are_written_to_while_isolated_and_nothing_is_lost(lab: Lab, active: Gateway) -> None:
+def test_writes_during_a_split_brain_are_not_lost(lab: Lab, active: Gateway) -> None:
     """No system of two can keep both from serving then. One goes on; the other one's writes wait in quarantine."""
     other = lab.other(active)
     faults = lab.faults

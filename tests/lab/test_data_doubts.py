@@ -54,7 +54,7 @@ def test_a_difference_is_an_alarm_on_both_until_one_command_repairs_it_under_loa
 
 
 @pytest.mark.thorough
-def test_a_known_difference_outlasts_a_restart_and_is_compared_again_unasked(lab: Lab) -> None:
+def test_a_known_difference_survives_a_restart_and_is_compared_again_automatically(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
@@ -67,7 +67,7 @@ def test_a_known_difference_outlasts_a_restart_and_is_compared_again_unasked(lab
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_boots_alone_is_in_doubt_until_it_hears_the_other(lab: Lab) -> None:
+def test_a_gateway_that_boots_alone_reports_stale_data_until_it_hears_the_peer(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     lab.faults.power_off(passive)

@@ -53,7 +53,7 @@ def more(writers: Writers) -> None:
     wait_until(lambda: len(writers.acknowledged) > before + 30)
 
 
-def test_postgresql_killed_on_the_active(lab: Lab, active: Gateway) -> None:
+def test_the_pair_recovers_when_postgresql_is_killed_on_the_active_gateway(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
         more(writers)
         lab.faults.kill_postmaster(active)
@@ -67,7 +67,7 @@ def test_postgresql_killed_on_the_active(lab: Lab, active: Gateway) -> None:
     assert "database" not in alarms(active)
 
 
-def test_postgresql_killed_on_the_passive(lab: Lab, active: Gateway) -> None:
+def test_the_pair_recovers_when_postgresql_is_killed_on_the_passive_gateway(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:
         more(writers)
@@ -80,7 +80,7 @@ def test_postgresql_killed_on_the_passive(lab: Lab, active: Gateway) -> None:
     assert nothing_lost(writers, lab) is active
 
 
-def test_disk_full_on_the_active(lab: Lab, active: Gateway) -> None:
+def test_the_pair_recovers_from_a_full_disk_on_the_active_gateway(lab: Lab, active: Gateway) -> None:
     active.cli("failover")  # a person has looked: the next move for health need not wait
     survivor = active
     active = in_order(lab)
@@ -101,7 +101,7 @@ def test_disk_full_on_the_active(lab: Lab, active: Gateway) -> None:
 
 
 @pytest.mark.thorough
-def test_disk_full_on_the_passive(lab: Lab, active: Gateway) -> None:
+def test_the_pair_recovers_from_a_full_disk_on_the_passive_gateway(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:
         more(writers)
@@ -134,7 +134,7 @@ def test_the_data_takes_the_backup_link_while_the_sync_cable_is_out(lab: Lab, ac
 
 
 @pytest.mark.thorough
-def test_a_launcher_that_pauses_for_an_hour_is_begun_anew(lab: Lab, active: Gateway) -> None:
+def test_a_stalled_replication_launcher_is_restarted(lab: Lab, active: Gateway) -> None:
     """What a wall clock that is set back by an hour does to PostgreSQL's launcher, done by the length of its pause."""
     passive = lab.other(active)
     with passive.postgres_in_place().connect() as connection:
@@ -190,7 +190,7 @@ def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, ac
 
 
 @pytest.mark.thorough
-def test_a_database_that_was_put_back_to_an_earlier_state(lab: Lab, active: Gateway) -> None:
+def test_a_database_restored_to_an_earlier_state_is_resynchronised(lab: Lab, active: Gateway) -> None:
     """A restored snapshot lacks the writes that both have confirmed since, and must not serve (``back_in_time``)."""
     restored = lab.other(active)
     other = active

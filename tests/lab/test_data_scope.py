@@ -64,7 +64,7 @@ def test_each_field_of_each_table_is_shared_or_kept_as_the_coverage_page_says(la
     same(active, passive)
 
 
-def test_rows_come_and_go_with_the_tables_that_are_shared(lab: Lab, active: Gateway) -> None:
+def test_rows_are_copied_or_dropped_when_the_replication_scope_changes(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     wan = "INSERT INTO interface (kind, id, port, address, note) VALUES ('{}', 900, 'wan7', '203.0.113.9/29', 'test')"
     for gateway in (active, passive):

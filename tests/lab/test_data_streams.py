@@ -70,7 +70,7 @@ def accounted(gateway: Gateway) -> list[tuple[int]]:
         ("passive", "ALTER SUBSCRIPTION hsmx_cluster SET PUBLICATION hsmx_cluster_rows"),
     ],
 )
-def test_a_change_to_a_stream_is_put_back_and_no_row_is_missing(
+def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     lab: Lab, active: Gateway, role: str, statement: str
 ) -> None:
     passive = lab.other(active)

@@ -23,7 +23,7 @@ from sample_app.machines import APP, Machines
 
 
 @pytest.mark.thorough
-def test_the_tour_holds_and_prints_json_only() -> None:
+def test_the_tour_passes_and_prints_only_json() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],
         cwd=REPOSITORY,
@@ -69,7 +69,7 @@ def active(name: str) -> Callable[[dict[str, Any]], bool]:
     return lambda seen: seen["gateways"][name]["role"] == "active" and seen["gateways"][name]["holds"]
 
 
-def test_power_off_and_repair_are_seen_and_told(bench: Bench) -> None:
+def test_the_lab_page_reports_power_off_and_repair(bench: Bench) -> None:
     wait(bench, active("a"))
     bench.act("power_off", "a")
     seen = wait(bench, active("b"))
@@ -88,7 +88,7 @@ def test_power_off_and_repair_are_seen_and_told(bench: Bench) -> None:
     assert active("b")(bench.snapshot())  # No fail-back.
 
 
-def test_cables_and_agents_obey(bench: Bench) -> None:
+def test_the_lab_page_controls_cables_and_agents(bench: Bench) -> None:
     wait(bench, active("b"))
     bench.act("pull", "b", "lan")
     wait(bench, active("a"))
@@ -115,7 +115,7 @@ def test_cables_and_agents_obey(bench: Bench) -> None:
         ("form",),
     ],
 )
-def test_nonsense_is_refused(bench: Bench, asked: tuple[str, ...]) -> None:
+def test_the_lab_page_refuses_invalid_actions(bench: Bench, asked: tuple[str, ...]) -> None:
     with pytest.raises(Refused):
         bench.act(*asked)
 

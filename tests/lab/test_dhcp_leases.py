@@ -84,7 +84,7 @@ def leases_of(gateway: Gateway) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("server", ["kea", "dnsmasq"])
-def test_a_lease_outlives_its_gateway(server: str) -> None:
+def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")
     guest = "02:00:00:00:77:01"

@@ -85,7 +85,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def test_the_first_copy_keeps_aside_what_only_the_passive_had(lab: Lab) -> None:
+def test_the_first_sync_archives_files_that_only_the_passive_gateway_had(lab: Lab) -> None:
     wait_alike(lab)
     assert names(lab.b) == {f"page{number}.html" for number in range(COUNT)} | {"server.pem"}
     aside = next((lab.b.state / "files" / "aside" / "portal").iterdir())
@@ -94,7 +94,7 @@ def test_the_first_copy_keeps_aside_what_only_the_passive_had(lab: Lab) -> None:
     wait_until(lambda: "files_aside" in {one["kind"] for one in lab.b.call("events")["events"]})
 
 
-def test_a_change_and_a_new_directory_arrive_by_themselves_and_the_jobs_say_so(lab: Lab) -> None:
+def test_changed_files_and_new_directories_are_synchronised_automatically(lab: Lab) -> None:
     wait_alike(lab)
     data = os.urandom(3000)
     put(tree(lab.a) / "page2.html", data)
@@ -123,7 +123,7 @@ def test_a_file_that_stays_open_follows_each_write(lab: Lab) -> None:
             wait_alike(lab)
 
 
-def test_what_never_leaves_a_gateway_and_what_is_dangerous(lab: Lab) -> None:
+def test_excluded_and_unsafe_files_are_not_synchronised(lab: Lab) -> None:
     wait_alike(lab)
     there = tree(lab.a)
     for name in ("Key.PEM", "licence.txt", "x.tmp", "id_rsa", "site.p12"):
@@ -161,7 +161,7 @@ def test_a_closed_port_is_an_alarm_until_the_change_has_arrived(lab: Lab) -> Non
     wait_until(lambda: "files_failed_portal" not in alarms(lab.b), lambda: why(lab))
 
 
-def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:
+def test_the_peers_ssh_key_can_only_pull_files(lab: Lab) -> None:
     wait_alike(lab)
     key = lab.b.state / "files" / "key"
     hosts = lab.b.state / "files" / "known_hosts"
@@ -193,7 +193,7 @@ def test_the_key_of_the_other_gateway_can_do_nothing_else(lab: Lab) -> None:
     assert "@RSYNCD" not in stranger and "Permission denied" in stranger, "from the other gateway's addresses only"
 
 
-def test_many_deletions_wait_for_a_person(lab: Lab) -> None:
+def test_mass_deletions_wait_for_approval(lab: Lab) -> None:
     wait_alike(lab)
     before = names(lab.b)
     gone = {f"page{number}.html" for number in range(4, 24)}
@@ -212,7 +212,7 @@ def test_many_deletions_wait_for_a_person(lab: Lab) -> None:
     wait_alike(lab)
 
 
-def test_the_backup_link_carries_on_and_a_fail_over_turns_it_round(lab: Lab) -> None:
+def test_file_sync_uses_the_backup_link_and_reverses_after_a_failover(lab: Lab) -> None:
     wait_alike(lab)
     lab.faults.pull(lab.a, "sync")
     try:
@@ -248,7 +248,7 @@ def test_a_declared_path_may_become_a_link(lab: Lab) -> None:
     wait_alike(lab)
 
 
-def test_an_older_firmware_has_a_daemon_with_a_secret_for_the_peer_alone(lab: Lab) -> None:
+def test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["HSMX_CLUSTER_FIRMWARE_VERSION"] = "5.2.02" if gateway is lab.a else "5.2.03"
         gateway.stop_web()

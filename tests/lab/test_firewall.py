@@ -199,7 +199,7 @@ def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
 
 @pytest.mark.thorough
 @needs_postgres
-def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
+def test_firewall_rules_that_admit_more_than_the_peer_are_reported(pair: Lab) -> None:
     assert pair.a.call("firewall")["findings"] == []
     pair.a.namespace.run(
         "nft",
@@ -218,7 +218,7 @@ def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
 
 @pytest.mark.thorough
 @needs_postgres
-def test_our_own_table_comes_back_and_goes_with_the_cluster(pair: Lab) -> None:
+def test_the_nftables_table_is_restored_and_removed_on_leaving(pair: Lab) -> None:
     wait_for_roles(pair)
     for gateway in pair.gateways:
         mine = table(gateway, TABLE)

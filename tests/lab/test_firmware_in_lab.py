@@ -53,7 +53,7 @@ def save(gateway: Gateway, **changed: tuple[str, ...]) -> int:
     return save_settings(state, wanted).revision
 
 
-def test_saved_addresses_are_set_and_old_ones_go_and_leases_stay(machines: Machines) -> None:
+def test_saved_addresses_replace_old_ones_and_leased_addresses_stay(machines: Machines) -> None:
     gateway = machines.lab.a
     # The agent's kind of address: it has an end. And somebody else's, which the firmware never set.
     gateway.namespace.ip(
@@ -77,7 +77,7 @@ def test_saved_addresses_survive_a_loss_of_power(machines: Machines) -> None:
     gateway.wait_until_ready()
 
 
-def test_what_the_agent_states_is_set_by_the_firmware(machines: Machines) -> None:
+def test_the_firmware_sets_the_addresses_that_the_agent_requests(machines: Machines) -> None:
     gateway = machines.lab.b
     save(gateway, backup0=("10.98.0.2/24",))
     stated = gateway.state / STATED_FILE

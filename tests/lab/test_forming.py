@@ -29,7 +29,7 @@ def hold_s(gateway: Gateway) -> int:
     return int(gateway.call("settings")["settings"]["advanced"]["boot_hold_s"])
 
 
-def test_settings_entered_on_either_are_in_force_on_both(lab: Lab) -> None:
+def test_settings_saved_on_either_gateway_apply_to_both(lab: Lab) -> None:
     for gateway, value in ((lab.a, 4), (lab.b, 5)):
         assert edited(gateway, boot_hold_s=value)["delivered"]
         assert (hold_s(lab.a), hold_s(lab.b)) == (value, value)
@@ -47,7 +47,7 @@ def test_settings_reach_a_gateway_that_was_off(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
 
 
-def test_an_address_that_a_machine_has_is_refused(lab: Lab) -> None:
+def test_a_virtual_ip_that_another_machine_uses_is_refused(lab: Lab) -> None:
     found = lab.a.call("settings")
     router = lab.virtual_ip.rsplit(".", 1)[0] + ".254"
     found["settings"]["virtual_ips"][0]["address"] = f"{router}/24"
@@ -56,7 +56,7 @@ def test_an_address_that_a_machine_has_is_refused(lab: Lab) -> None:
     assert [finding.key for finding in failed.value.findings] == ["virtual_ip_in_use"]
 
 
-def test_leaving_and_joining_again(lab: Lab) -> None:
+def test_a_gateway_can_leave_and_join_again(lab: Lab) -> None:
     ends = ends_of(lab.b)
     address = ends_of(lab.a)["sync"]["address"].split("/")[0]
     assert lab.b.call("leave") == {"left": True, "peer_informed": True}

@@ -76,7 +76,7 @@ def changed(gateway: Gateway, do: str, undo: str) -> Iterator[None]:
 
 
 @pytest.mark.thorough
-def test_what_does_not_fit_is_refused_and_what_fits_is_formed(lab: Lab) -> None:
+def test_joining_refuses_an_incompatible_database_and_accepts_a_compatible_one(lab: Lab) -> None:
     with changed(lab.a, "ALTER TABLE voucher RENAME TO gone", "ALTER TABLE gone RENAME TO voucher"):
         with pytest.raises(ChecksFailed, match="voucher does not exist"):
             create(lab)

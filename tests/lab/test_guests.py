@@ -86,7 +86,7 @@ def broken_dhcp(*gateways: Gateway) -> Iterator[None]:
             (gateway.state / "broken.dhcp").unlink()
 
 
-def test_a_login_of_the_last_moment_holds(lab: Lab, machines: Machines) -> None:
+def test_a_login_just_before_a_failover_stays_valid(lab: Lab, machines: Machines) -> None:
     assert not wrong(move(machines, "request", 101))
 
 
@@ -108,7 +108,7 @@ def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machin
     assert first.portal()
 
 
-def test_what_is_taken_from_the_kernel_comes_back(lab: Lab, machines: Machines) -> None:
+def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines) -> None:
     kernel = wait_for_roles(lab).namespace
     kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
     kernel.run("nft", "delete table inet firmware_portal")
@@ -125,7 +125,7 @@ def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: La
     assert "alarm_guests_" not in str(active.call("events"))
 
 
-def test_a_dead_provider_moves_nothing(lab: Lab) -> None:
+def test_a_dead_provider_causes_no_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.router.ip(f"addr del {lab.outside}/32 dev lo")
     try:
@@ -172,7 +172,7 @@ def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     by_hand(lab)
 
 
-def test_dhcp_that_is_broken_on_both_moves_nothing(lab: Lab, machines: Machines) -> None:
+def test_dhcp_that_is_broken_on_both_gateways_causes_no_failover(lab: Lab, machines: Machines) -> None:
     active = wait_for_roles(lab)
     with broken_dhcp(lab.a, lab.b):
         wait_for_alarm(active, "offers no address", "does not pass this check either", "fail over manually")

@@ -60,7 +60,7 @@ def propose(gateway: Gateway, *interfaces: dict[str, Any], **changes: Any) -> di
     return gateway.call("propose", settings=wanted, base_revision=held["revision"])
 
 
-def test_one_gateway_sets_the_other_ones_and_reads_its_kernel(lab: Lab) -> None:
+def test_one_gateway_sets_and_reads_back_the_peers_own_addresses(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     answer = propose(lab.a, entry("lan1", {lab.b: [WAN, WAN6]}))
     assert answer["delivered"]
@@ -73,7 +73,7 @@ def test_one_gateway_sets_the_other_ones_and_reads_its_kernel(lab: Lab) -> None:
     assert "default via 10.0.0.254" in lab.b.namespace.run("ip", "route")
 
 
-def test_it_is_there_again_after_a_boot_and_what_the_boot_script_set_is_not(lab: Lab) -> None:
+def test_own_addresses_are_restored_after_a_boot_and_stray_ones_removed(lab: Lab) -> None:
     lab.faults.power_off(lab.b)
     lab.faults.power_on(lab.b, start=False)
     assert kernel(lab.b) == [BOOT["b"]], "what the machine's own configuration says"
@@ -82,7 +82,7 @@ def test_it_is_there_again_after_a_boot_and_what_the_boot_script_set_is_not(lab:
     wait_for_roles(lab, lab.a)
 
 
-def test_the_new_one_comes_before_the_old_one_goes_and_routes_stay(lab: Lab) -> None:
+def test_a_new_own_address_is_added_before_the_old_one_is_removed(lab: Lab) -> None:
     lab.b.namespace.ip(f"route add {ROUTE} via {ROUTER} dev lan1", "addr add 192.0.2.77/24 dev lan1")
     log = lab.directory / "monitor"
     with log.open("wb") as output:
@@ -112,12 +112,12 @@ def _watches(lab: Lab, log: Any) -> bool:
     return "127.0.0.9" in log.read_text()
 
 
-def test_what_somebody_removes_comes_back(lab: Lab) -> None:
+def test_a_deleted_own_address_is_restored(lab: Lab) -> None:
     lab.b.namespace.ip("addr flush dev lan1")
     assert within(12, lambda: kernel(lab.b) == sorted([LATER, LATER6]))
 
 
-def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) -> None:
+def test_the_active_gateways_own_address_changes_while_it_holds_the_virtual_ip(lab: Lab) -> None:
     """The address of a path, changed on a live pair: no fail-over, and the virtual IP answers all the time."""
     active = wait_for_roles(lab, lab.a)
     links = active.call("settings")["settings"]["links"]
@@ -140,7 +140,7 @@ def test_the_active_gateways_own_address_moves_below_its_virtual_ip(lab: Lab) ->
     assert "default via 10.0.0.254" in active.namespace.run("ip", "route")
 
 
-def test_ports_of_other_names_are_told_and_not_filled(lab: Lab) -> None:
+def test_ports_with_different_names_are_reported_and_not_filled_in(lab: Lab) -> None:
     for gateway, name, address in ((lab.a, "dmz0", "192.0.2.1/28"), (lab.b, "dmz1", "192.0.2.2/28")):
         gateway.namespace.ip(
             f"link add {name} type veth peer name far0",

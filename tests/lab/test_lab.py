@@ -87,13 +87,13 @@ def mac_of(gateway: Gateway) -> str:
 # What it is made of
 
 
-def test_it_leaves_nothing() -> None:
+def test_a_closed_lab_leaves_no_namespace_or_process() -> None:
     with Lab() as lab:
         assert len(leftovers(lab.name, lab.directory.parent)) == 6
     assert leftovers(lab.name, lab.directory.parent) == []
 
 
-def test_an_exception_leaves_nothing_either() -> None:
+def test_a_lab_cleans_up_after_an_exception() -> None:
     with pytest.raises(RuntimeError, match="in the middle"), Lab() as lab:
         sleeper = lab.a.namespace.popen("sleep", "600")
         raise RuntimeError("in the middle")
@@ -102,7 +102,7 @@ def test_an_exception_leaves_nothing_either() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
-def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
+def test_a_lab_cleans_up_after_a_signal(number: signal.Signals) -> None:
     owner = subprocess.Popen(
         [sys.executable, "-c", LAB_OWNER], cwd=REPOSITORY, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     )
@@ -117,7 +117,7 @@ def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
     assert leftovers(name, directory) == []
 
 
-def test_labs_live_side_by_side(lab: Lab) -> None:
+def test_two_labs_run_at_the_same_time(lab: Lab) -> None:
     with Lab() as other:
         assert reaches(other, "10.0.0.1")
         other.faults.power_off(other.a)
@@ -127,7 +127,7 @@ def test_labs_live_side_by_side(lab: Lab) -> None:
 @pytest.mark.parametrize(
     "address", ["10.0.0.1", "10.0.0.2", "10.0.0.254", "fd00:0:0:1::1", "fd00:0:0:1::2", "fd00:0:0:1::254"]
 )
-def test_the_client_reaches_everybody(lab: Lab, address: str) -> None:
+def test_the_client_reaches_both_gateways(lab: Lab, address: str) -> None:
     assert reaches(lab, address)
 
 

@@ -11,7 +11,7 @@ from sample_app.lab import Lab
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", "installation.md")]
 
 
-def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None:
+def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
     text = "".join(page.read_text() for page in PAGES)
     going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", text)
     assert going_back == uninstalling

@@ -123,7 +123,7 @@ def data_host(gateway: Gateway) -> str:
     return str(row[0]).split()[0] if row else ""
 
 
-def test_virtual_ips_change_move_and_swap_entered_on_either_side(lab: Lab) -> None:
+def test_virtual_ips_can_be_changed_moved_and_swapped_from_either_gateway(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, lab.virtual_ip, OTHER, kept=(lab.virtual_ip6,)):
@@ -145,7 +145,7 @@ def test_virtual_ips_change_move_and_swap_entered_on_either_side(lab: Lab) -> No
         assert edit(other, virtual(VIP, VIP6))["delivered"]
 
 
-def test_links_change_their_addresses_and_the_data_goes_on_over_them(lab: Lab) -> None:
+def test_replication_continues_after_link_addresses_change(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     for where, change in (
@@ -163,7 +163,7 @@ def test_links_change_their_addresses_and_the_data_goes_on_over_them(lab: Lab) -
 
 
 @pytest.mark.thorough
-def test_every_link_and_the_port_of_the_virtual_ip_at_once(lab: Lab) -> None:
+def test_all_links_and_the_virtual_ips_port_can_change_at_once(lab: Lab) -> None:
     """Nothing overlaps but what is kept of the former ends."""
     active = in_order(lab)
     with nothing_moves(lab, active, lab.virtual_ip, THIRD):
@@ -194,7 +194,7 @@ def test_a_gateway_that_was_off_takes_the_change_when_it_is_back(lab: Lab) -> No
     in_step(lab)
 
 
-def test_what_cannot_work_is_refused_and_changes_nothing(lab: Lab) -> None:
+def test_invalid_settings_are_refused_and_change_nothing(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):

@@ -121,7 +121,7 @@ def active(unformed: Lab) -> Gateway:
     return found
 
 
-def test_passive_first_under_load_stays_confirmed_by_both(
+def test_migrating_the_passive_gateway_first_keeps_commits_synchronous(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
     lab = unformed
@@ -140,7 +140,7 @@ def test_passive_first_under_load_stays_confirmed_by_both(
     assert synchronous(active)
 
 
-def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
+def test_migrating_the_active_gateway_first_raises_an_alarm_and_loses_nothing(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
     lab = unformed
@@ -173,7 +173,7 @@ def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: 
     wait_until(lambda: "apply_stopped" not in alarms(passive), described(unformed))
 
 
-def test_a_gateway_that_was_left_behind_does_not_begin_to_follow_and_says_why(
+def test_a_gateway_with_an_old_schema_does_not_follow_and_says_why(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
     lab = unformed
@@ -219,7 +219,7 @@ def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
         return connection.execute("SELECT id, size, colour FROM voucher ORDER BY id").fetchall()
 
 
-def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
+def test_the_migrate_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
     lab = unformed
     passive = unformed.other(active)
     passive.call("maintenance", on=True)

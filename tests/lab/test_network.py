@@ -66,7 +66,7 @@ def wait(condition: object, within_s: float = TIMEOUT_S) -> bool:
     return False
 
 
-def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: Lab) -> None:
+def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports, lease_s=4)
         lease.hold()
@@ -100,14 +100,14 @@ def test_releasing_twice_is_no_failure(lab: Lab) -> None:
         assert not lab.a.holds(V6)
 
 
-def test_an_address_on_a_port_that_is_gone_says_so(lab: Lab) -> None:
+def test_adding_an_address_to_a_missing_port_reports_the_port(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         with pytest.raises(NetworkError, match="device does not exist"):
             AddressLease(requests, [placed(ip_interface(f"{V4}/24"), ghost)], 2).hold()
 
 
-def test_a_port_that_is_gone_does_not_keep_the_other_addresses_off(lab: Lab) -> None:
+def test_a_missing_port_does_not_block_the_other_addresses(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         wanted = [placed(ip_interface("192.0.2.1/24"), ghost), placed(ip_interface(f"{V4}/24"), ports["lan0"])]
@@ -227,7 +227,7 @@ def test_malformed_frames_are_left_out(lab: Lab) -> None:
     assert not any(isinstance(frame, AddressClaim) for frame in heard)
 
 
-def test_port_settings_are_made(lab: Lab) -> None:
+def test_the_ports_sysctls_are_set(lab: Lab) -> None:
     with inside(lab.a):
         assert lab.a.namespace.run("sysctl", "-n", "net.ipv4.conf.lan0.arp_ignore").strip() == "1"
         assert lab.a.namespace.run("sysctl", "-n", "net.ipv4.conf.lan0.arp_announce").strip() == "2"
@@ -257,7 +257,7 @@ def test_carrier_and_address_events_are_heard(lab: Lab) -> None:
         monitor.close()
 
 
-def test_who_renews_need_not_hear_himself(lab: Lab) -> None:
+def test_a_lease_renewal_produces_no_netlink_event_for_its_own_process(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         monitor = MonitorSocket()
         lease = lease_of(requests, ports)
@@ -275,7 +275,7 @@ def test_who_renews_need_not_hear_himself(lab: Lab) -> None:
         monitor.close()
 
 
-def test_a_socket_of_no_port_says_so(lab: Lab) -> None:
+def test_a_packet_socket_on_a_missing_port_reports_the_port(lab: Lab) -> None:
     with lab.a.namespace.entered(), pytest.raises(NetworkError, match="ghost0"):
         PortSocket("ghost0", 9999, b"\0" * 6)
     assert socket.if_nameindex()

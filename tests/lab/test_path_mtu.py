@@ -80,7 +80,7 @@ def lab() -> Iterator[Lab]:
 
 
 @pytest.mark.thorough
-def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
+def test_an_mtu_black_hole_raises_an_alarm_until_it_is_fixed(lab: Lab) -> None:
     with (
         dropping(lab, "meta length > 1500", *BOTH_WAYS),
         dropping(lab, "meta length > 1499", "backup-a"),
@@ -99,7 +99,7 @@ def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_unequal_mtus_are_found_unasked(lab: Lab) -> None:
+def test_unequal_mtus_are_detected_automatically(lab: Lab) -> None:
     lab.b.namespace.ip("link set sync0 mtu 1400")
     wait_until(lambda: "From gateway-a to gateway-b, packets of 1400 bytes" in holes(lab.a).get("sync", ""))
     lab.a.namespace.ip("link set sync0 mtu 1400")
@@ -109,7 +109,7 @@ def test_unequal_mtus_are_found_unasked(lab: Lab) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("author", "lost"), [("a", "dport"), ("b", "sport")], ids=["request", "answer"])
-def test_a_request_goes_on_when_tcp_connects_and_stalls(lab: Lab, author: str, lost: str) -> None:
+def test_a_peer_request_uses_another_link_when_tcp_stalls(lab: Lab, author: str, lost: str) -> None:
     with dropping(lab, f"tcp {lost} 80 meta length > 100", "sync-a"):
         assert edit(getattr(lab, author))
 

@@ -21,7 +21,7 @@ def expected_boot_id(gateway: Gateway) -> str:
     return (gateway.directory / "boot-id").read_text()
 
 
-def test_a_gateways_postgresql_lives_and_dies_with_it() -> None:
+def test_a_gateways_postgresql_starts_and_stops_with_its_power() -> None:
     with Lab() as lab:
         server = lab.a.add_postgres()
         server.start()

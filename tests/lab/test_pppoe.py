@@ -74,7 +74,7 @@ def wait_for_session(lab: Lab, gateway: Gateway) -> None:
     assert not has_session(lab.other(gateway))
 
 
-def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
+def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     wait(lambda: shown(active)["state"] == "up", "it is not shown")
@@ -93,7 +93,9 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
         "agent killed",
     ],
 )
-def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch, how: str) -> None:
+def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
+    lab: Lab, watch: PPPoEWatch, how: str
+) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     other = lab.other(active)
@@ -120,7 +122,7 @@ def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch
     assert not watch.overlaps()
 
 
-def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:
+def test_a_wrong_pppoe_password_is_reported_and_can_be_corrected(lab: Lab) -> None:
     active = wait_for_roles(lab)
     propose(lab, [{**FIBRE, "password": "wrong"}])
 

@@ -50,7 +50,7 @@ def finds(words: str, where: Namespace, probe: Callable[..., None], *arguments: 
 
 
 @pytest.mark.parametrize("server", ["dnsmasq", "kea-dhcp4"])
-def test_dhcp(wires: Lab, server: str, tmp_path: Path) -> None:
+def test_the_dhcp_probe_detects_a_working_and_a_dead_server(wires: Lab, server: str, tmp_path: Path) -> None:
     if not shutil.which(server):
         pytest.skip(f"not installed: {server}")
     (tmp_path / "kea.json").write_text(
@@ -109,7 +109,7 @@ def test_the_uplink_is_tried_through_the_guests_nat(wires: Lab) -> None:
         finds("does not forward", a, guest_checks.uplink, *asked)
 
 
-def test_only_a_neighbour_asks_through_the_wire(wires: Lab) -> None:
+def test_only_a_neighbour_probes_over_the_network(wires: Lab) -> None:
     wires.b.namespace.ip("route add 10.5.0.0/16 via 10.0.0.1")
     with wires.b.namespace.entered():
         found = [

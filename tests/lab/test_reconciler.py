@@ -72,7 +72,7 @@ def machine(lab: Lab) -> Iterator[Machine]:
         ("2001:db8::1/64", "2001:db8::1/64 dev other nodad"),
     ],
 )
-def test_a_copy_is_removed_whoever_set_it(machine: Machine, shared: str, copy: str, active: bool) -> None:
+def test_a_duplicate_shared_address_is_removed(machine: Machine, shared: str, copy: str, active: bool) -> None:
     machine.share(shared)
     machine.ip(f"addr add {copy}", "addr add 192.0.2.77/24 dev other")
     if active:
@@ -90,7 +90,7 @@ def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None
     assert machine.addresses("other") == ["192.0.2.1/32"]
 
 
-def test_a_copy_that_keeps_coming_back_is_named(machine: Machine) -> None:
+def test_a_duplicate_address_that_keeps_returning_raises_an_alarm(machine: Machine) -> None:
     machine.share("192.0.2.1/24")
     for now in range(3):
         assert not machine.reconciler.lasting_stray(now)
@@ -100,7 +100,7 @@ def test_a_copy_that_keeps_coming_back_is_named(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize(("length", "alias_length"), [(24, 24), (32, 32), (24, 28), (28, 24)])
-def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length: int, alias_length: int) -> None:
+def test_a_restored_address_becomes_the_primary_one_again(machine: Machine, length: int, alias_length: int) -> None:
     shared = [f"192.0.2.2/{length}", f"192.0.2.10/{alias_length}", f"192.0.2.11/{alias_length}"]
     machine.share(*shared)
     machine.lease.hold()
@@ -109,7 +109,7 @@ def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length
     assert machine.addresses() == shared
 
 
-def test_an_order_that_cannot_be_had_is_tried_once(machine: Machine) -> None:
+def test_an_impossible_address_order_is_tried_only_once(machine: Machine) -> None:
     machine.share("192.0.2.2/24", "192.0.2.20/28")
     machine.ip("addr add 192.0.2.78/24 dev guests")
     machine.reconciler.run(True, 0.0)
@@ -134,7 +134,7 @@ def test_guests_have_a_route_without_the_own_address(machine: Machine, network: 
     assert machine.route_to(guest).device != machine.port.index
 
 
-def test_the_kernel_tells_of_discarding_routes_and_of_bridges(machine: Machine) -> None:
+def test_blackhole_routes_and_bridge_ports_are_detected(machine: Machine) -> None:
     machine.ip("route add blackhole 198.51.100.0/24", "link add br0 type bridge", "link set guests master br0")
     assert machine.route_to("198.51.100.1") == KernelRoute(0)
     assert machine.route_to("10.0.0.1").local
@@ -144,7 +144,7 @@ def test_the_kernel_tells_of_discarding_routes_and_of_bridges(machine: Machine) 
 
 @pytest.mark.parametrize("dropped", ["meta l4proto tcp", "pings"])
 @pytest.mark.parametrize(("source", "target"), [("10.0.0.222", "10.0.0.50"), ("fd00:0:0:1::222", "fd00:0:0:1::50")])
-def test_a_ping_or_the_portal_answers_without_the_askers_kernel(lab: Lab, source, target, dropped) -> None:
+def test_a_ping_or_the_portal_answers_a_probe_that_bypasses_the_kernel(lab: Lab, source, target, dropped) -> None:
     rules = "icmp type echo-request drop; icmpv6 type echo-request" if dropped == "pings" else dropped
     chain = f"chain in {{ type filter hook input priority 0; {rules} drop; }}"
     lab.client.run("nft", f"flush ruleset; table inet test {{ {chain}; }}")

@@ -94,7 +94,7 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
 
 
 @pytest.mark.thorough
-def test_it_passes_while_vouchers_are_sold(lab: Lab) -> None:
+def test_a_rehearsal_passes_while_vouchers_are_sold(lab: Lab) -> None:
     in_order(lab)
     with Writers(lab, count=1):
         assert rehearse_while_pinging(lab)["data"]["equal"]
@@ -141,7 +141,7 @@ def test_a_power_cut_ends_it_as_failed_and_guests_are_served(lab: Lab, victim: s
 
 
 @pytest.mark.thorough
-def test_the_weekly_window_opens(lab: Lab) -> None:
+def test_the_weekly_window_starts_a_rehearsal(lab: Lab) -> None:
     in_order(lab)
     active = ready(lab)
     lab.other(active).cli("rehearsal", "allow", *time.strftime("%A %H:%M", time.gmtime()).split(), "--zone", "UTC")

@@ -56,7 +56,7 @@ def kinds(gateway: Gateway) -> list[str]:
 
 
 @pytest.mark.parametrize("way", ["command", pytest.param("signal", marks=pytest.mark.thorough)])
-def test_the_active_agent_restarts_and_nobody_notices(lab: Lab, way: str) -> None:
+def test_restarting_the_active_agent_causes_no_outage(lab: Lab, way: str) -> None:
     """A signal cannot say how long it may take: where a loaded machine needs longer, it is tried again."""
     within_s = 60 if way == "command" else RESTART_S
     assert any(restarted_unnoticed(lab, way, within_s) for _ in range(4)), f"no agent was back within {within_s} s"
@@ -111,7 +111,7 @@ def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab
 
 
 @pytest.mark.thorough
-def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_said(lab: Lab) -> None:
+def test_the_peer_takes_over_after_the_announced_restart_time(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     assert active.agent is not None
@@ -155,7 +155,7 @@ def told(gateway: Gateway) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("was", ["passive", "active"])
-def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joins_again(lab: Lab, was: str) -> None:
+def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab, was: str) -> None:
     """Whatever was written meanwhile is on it then, too, although its database still knows its former self."""
     active = in_order(lab)
     damaged = active if was == "active" else lab.other(active)

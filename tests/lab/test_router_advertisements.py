@@ -79,7 +79,7 @@ def watched(lab: Lab) -> Iterator[list[str]]:
             found += [line for line in output.read().decode().splitlines() if "default" in line]
 
 
-def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
+def test_a_guest_gets_an_ipv6_address_and_a_default_route(lab: Lab) -> None:
     wait_for_roles(lab)
     wait_until(lambda: default_routes(lab) == [router(lab)] and bool(own_address(lab)))
     with Pinger(lab.client, BEYOND) as pinger:
@@ -94,7 +94,7 @@ def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
         pytest.param("killed", marks=pytest.mark.thorough),
     ],
 )
-def test_a_fail_over_takes_no_guests_router_away(lab: Lab, how: str) -> None:
+def test_a_failover_keeps_the_guests_ipv6_router(lab: Lab, how: str) -> None:
     active = wait_for_roles(lab)
     expected = [router(lab)]
     other = lab.other(active)
@@ -128,7 +128,7 @@ def test_a_gateway_without_the_address_cannot_advertise(lab: Lab) -> None:
     assert default_routes(lab) == [router(lab)]
 
 
-def test_a_guest_who_asks_is_answered_and_another_router_is_told(lab: Lab) -> None:
+def test_a_router_solicitation_is_answered_and_a_foreign_router_reported(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_until(lambda: status(active)["last_s"] > FIRST_INTERVAL_S + 1)  # from now on nothing comes by itself
     lab.client.run("ip", "-6", "route", "del", "default")
@@ -149,14 +149,14 @@ def test_a_guest_who_asks_is_answered_and_another_router_is_told(lab: Lab) -> No
     assert within(5, lambda: "other_router_lan1" not in alarms(active))
 
 
-def test_a_network_that_is_advertised_no_more_is_no_way_out(lab: Lab) -> None:
+def test_a_withdrawn_network_is_no_longer_a_default_route(lab: Lab) -> None:
     propose(lab, networks=[{**GUESTS, "advertise": "", "dns": None}])
     wait_until(lambda: not default_routes(lab) and bool(own_address(lab).get("deprecated")))
     propose(lab, networks=[GUESTS])
     wait_until(lambda: default_routes(lab) == [router(lab)] and not own_address(lab).get("deprecated"))
 
 
-def test_the_last_gateway_that_stops_takes_leave_and_nobody_advertises(lab: Lab) -> None:
+def test_the_last_gateway_withdraws_its_router_advertisement_when_it_stops(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.faults.power_off(lab.other(active))
     wait_until(lambda: "peer" in alarms(active))

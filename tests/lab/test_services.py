@@ -143,7 +143,7 @@ def running(gateway: Gateway) -> set[str]:
     return {one["name"] for one in (shown(gateway) or {"services": ()})["services"] if one["runs"]}
 
 
-def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) -> None:
+def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
     lab = pair.lab
     for _ in range(5):  # on a busy machine something may take longer than it is waited for
         former = wait_for_roles(lab)
@@ -194,7 +194,7 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
 
 
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
-def test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_other_one_starts_them(
+def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     pair: Pair, number: signal.Signals
 ) -> None:
     lab = pair.lab
@@ -233,7 +233,7 @@ def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(p
     assert within(20, lambda: active.call("status")["readiness"]["ready"])
 
 
-def test_a_services_process_that_is_killed_takes_its_daemons_along_and_is_started_again(pair: Pair) -> None:
+def test_a_killed_services_worker_ends_its_daemons_and_is_restarted(pair: Pair) -> None:
     lab = pair.lab
     active = wait_for_roles(lab)
     since = pair.mark()

@@ -78,7 +78,7 @@ def routes(gateway: Gateway) -> tuple[bool, bool]:
     return used("10.77.0.1", "10.5.255.50"), used("fd00:0:0:77::1", "fd00:0:0:5::50")
 
 
-def test_they_are_on_the_active_only_and_answer(lab: Lab) -> None:
+def test_shared_networks_answer_on_the_active_gateway_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert within(5, lambda: held(active) == list(ALL) and routes(active) == (True, True))
     assert not held(lab.other(active))
@@ -88,7 +88,7 @@ def test_they_are_on_the_active_only_and_answer(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("how", [pytest.param("power-off", marks=pytest.mark.thorough), "request"])
-def test_they_move_with_the_role(lab: Lab, how: str) -> None:
+def test_shared_networks_follow_the_role(lab: Lab, how: str) -> None:
     active = wait_for_roles(lab)
     other = lab.other(active)
     with watching(lab) as wait:
@@ -107,7 +107,7 @@ def test_they_move_with_the_role(lab: Lab, how: str) -> None:
     assert routes(active) == (False, False)
 
 
-def test_a_frozen_agents_gateway_loses_them_and_keeps_its_own(lab: Lab) -> None:
+def test_a_frozen_agent_loses_shared_addresses_and_keeps_its_own(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.faults.freeze_agent(active)
     try:
@@ -122,7 +122,7 @@ def test_a_frozen_agents_gateway_loses_them_and_keeps_its_own(lab: Lab) -> None:
     assert not held(active)
 
 
-def test_what_somebody_removes_comes_back(lab: Lab) -> None:
+def test_deleted_shared_addresses_and_routes_are_restored(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.ip("addr flush dev lan1", f"addr del {ALIAS}/32 dev lan0")
     assert within(2, lambda: held(active) == list(ALL) and routes(active) == (True, True))
@@ -130,13 +130,13 @@ def test_what_somebody_removes_comes_back(lab: Lab) -> None:
     assert within(2, lambda: routes(active) == (True, True)), "with the next renewal"
 
 
-def test_what_somebody_adds_on_the_passive_is_removed(lab: Lab) -> None:
+def test_a_shared_address_added_on_the_passive_gateway_is_removed(lab: Lab) -> None:
     passive = lab.other(wait_for_roles(lab))
     passive.namespace.ip(f"addr add {ALIAS}/32 dev lan0", f"addr add {GUESTS}/24 dev lan1")
     wait_until(lambda: not held(passive))
 
 
-def test_a_lasting_copy_on_the_active_is_removed(lab: Lab) -> None:
+def test_a_permanent_duplicate_address_on_the_active_gateway_is_removed(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.ip(f"addr add {GUESTS}/24 dev lan1")
     wait_until(lambda: f"{GUESTS}/24" not in active.namespace.run("ip", "addr"))
@@ -221,7 +221,7 @@ def test_a_firewall_that_both_have_is_an_alarm_and_moves_the_role_once(lab: Lab)
     wait_for_roles(lab).call("failover")
 
 
-def test_changed_settings_take_and_give_without_a_gap_for_the_rest(lab: Lab) -> None:
+def test_changing_shared_addresses_does_not_interrupt_the_others(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with Sweeper(lab.client, [lab.virtual_ip, GUESTS]) as sweeper, AddressWatch(active.namespace) as watch:
         sweeper.wait_for_replies(0)
@@ -233,7 +233,7 @@ def test_changed_settings_take_and_give_without_a_gap_for_the_rest(lab: Lab) -> 
     assert within(5, lambda: held(active) == list(ALL) and not active.holds("10.0.0.8"))
 
 
-def test_addresses_that_the_client_has_are_refused_beside_their_rows(lab: Lab) -> None:
+def test_addresses_in_use_by_a_client_are_refused_on_their_form_rows(lab: Lab) -> None:
     wait_for_roles(lab)
     free = "10.0.0.9"
     used = "10.0.0.50"
@@ -247,7 +247,7 @@ def test_addresses_that_the_client_has_are_refused_beside_their_rows(lab: Lab) -
     ]
 
 
-def test_a_port_that_one_gateway_lacks_is_told_and_its_network_comes_with_it(lab: Lab) -> None:
+def test_a_missing_port_raises_an_alarm_and_gets_its_network_when_it_appears(lab: Lab) -> None:
     wait_for_roles(lab)
     vlan = {"address": "10.66.0.1/24", "port": "lan0.100", "name": "staff"}
 

@@ -147,7 +147,9 @@ def test_ipv6_neighbours_are_asked_from_a_link_local_address(lab: Lab, requests:
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
 @pytest.mark.parametrize("name", CHANGES)
-def test_a_change_breaks_its_step(lab: Lab, monkeypatch: pytest.MonkeyPatch, name: str, active: bool) -> None:
+def test_each_broken_setting_fails_its_step_of_the_trace(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, name: str, active: bool
+) -> None:
     version, commands, broken = CHANGES[name]
     namespace = (lab.a if active else lab.b).namespace
     monkeypatch.setattr(tracer, "ATTEMPT_TIMEOUT_S", 0.01)
@@ -231,7 +233,7 @@ def test_the_uplink_is_where_a_firewall_mark_sends_the_ping(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("steered", [True, False], ids=["steered", "not steered"])
-def test_the_route_is_looked_up_for_the_device_that_gets_a_virtual_macs_packets(lab: Lab, steered: bool) -> None:
+def test_the_route_lookup_uses_the_virtual_macs_device(lab: Lab, steered: bool) -> None:
     namespace = lab.a.namespace
     mac = json.loads(namespace.run("ip", "-j", "link", "show", "lan1"))[0]["address"]
     macvlan = f"ip link add vm-lan1 link lan1 address {VIRTUAL_MAC} up type macvlan", "ip link del vm-lan1"

@@ -57,7 +57,7 @@ def neighbour_discovery(kind: int) -> bytes:
 
 
 @pytest.mark.parametrize("name", TAGS)
-def test_a_port_hears_its_own_network_only(lab: Lab, name: str) -> None:
+def test_a_port_receives_only_its_own_vlan(lab: Lab, name: str) -> None:
     tag, ours = TAGS[name]
     frames = [arp(GUEST, "10.0.0.77", 1), neighbour_discovery(135), neighbour_discovery(136), heartbeat(b"beat")]
     expected = [*(map(parse, frames) if ours else ()), HeartbeatFrame(GUEST, b"last")]

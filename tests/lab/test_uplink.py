@@ -83,7 +83,7 @@ def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_a_router_that_is_dead_for_both_moves_nothing(own_wan: Lab) -> None:
+def test_a_router_that_is_dead_for_both_gateways_causes_no_failover(own_wan: Lab) -> None:
     lab = own_wan
     active = wait_for_roles(own_wan)
     active.call("failover")  # lifts the damping, which would hide a failover
@@ -98,7 +98,7 @@ def test_a_router_that_is_dead_for_both_moves_nothing(own_wan: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_changes_with_a_shared_wan_address_are_cured_or_named_until_undone() -> None:
+def test_faults_with_a_shared_wan_address_are_repaired_or_raise_an_alarm() -> None:
     changes = (
         rule("forward", "policy drop"),
         sysctl("ipv4/ip_forward", 0, 1),

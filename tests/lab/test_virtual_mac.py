@@ -27,7 +27,7 @@ def link(gateway: Gateway, name: str) -> dict[str, object]:
     return next((one for one in found if one["ifname"] == name), {})
 
 
-def test_names_and_macs() -> None:
+def test_virtual_mac_devices_have_stable_names_and_macs() -> None:
     assert virtual_mac("c", "lan0") == virtual_mac("c", "lan0") != virtual_mac("c", "lan1")
     assert int(virtual_mac("c", "lan0").split(":")[0], 16) & 3 == 2, "locally administered, unicast"
     assert device_name("lan0") == "vm-lan0"
@@ -120,7 +120,7 @@ def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:
         wait_for_roles(lab, lab.a)
 
 
-def test_killed_agent_with_a_virtual_mac(lab: Lab) -> None:
+def test_a_killed_agent_fails_over_with_a_virtual_mac(lab: Lab) -> None:
     lab.faults.kill_agent(lab.a)
     wait_until(lambda: lab.b.role() == "active", lambda: lab.b.log("agent")[-1500:])
     assert lab.b.holds(lab.virtual_ip)

@@ -6,7 +6,7 @@ from tests.machines.pair import SYNC, Pair
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_boots_alone_waits_for_no_cable(pair: Pair) -> None:
+def test_a_gateway_without_cables_boots_without_waiting_for_the_network(pair: Pair) -> None:
     pair.wait_until_whole()
     alone = pair.active
     other = pair.passive

@@ -6,7 +6,7 @@ from tests.machines.guests import Guests
 from tests.machines.pair import VIRTUAL_IP, Pair
 
 
-def test_the_page_makes_a_pair(pair: Pair, report: Callable[[str], None]) -> None:
+def test_the_installation_manual_produces_a_working_pair(pair: Pair, report: Callable[[str], None]) -> None:
     pair.wait_until_whole()
     with Guests(pair.site, VIRTUAL_IP) as guests:
         guests.wait_until_served()

@@ -14,7 +14,7 @@ nft list tables
 
 
 @pytest.mark.thorough
-def test_nothing_is_left(pair: Pair) -> None:
+def test_uninstalling_leaves_nothing_behind(pair: Pair) -> None:
     pair.wait_until_whole()
     pair.in_turn("Uninstalling")
     assert {name: gateway.run(f"cd /; {TRACES} true").stdout for name, gateway in pair.gateways.items()} == {

@@ -82,7 +82,7 @@ CHECKS: dict[str, Callable[[str], object]] = {
 
 
 @pytest.mark.parametrize("block", list(blocks()), ids=str)
-def test_a_block_compiles(block: Block) -> None:
+def test_each_code_block_of_the_manual_compiles(block: Block) -> None:
     """The only SQL is in the restore's shell block, which the stage ``replication`` runs on a real server."""
     CHECKS[block.language](block.text)
 
@@ -96,7 +96,7 @@ def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask
     assert "hsmx_cluster" in make_app(**keys).extensions
 
 
-def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None:
+def test_the_flask_login_example_protects_the_pages(formed: FakeAgent, tmp_path: Path) -> None:
     settings = tmp_path / "settings.py"
     settings.write_text(
         f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"

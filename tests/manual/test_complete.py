@@ -33,11 +33,11 @@ def keys_of(*classes: str) -> set[str]:
     return keys - {"", "*"}
 
 
-def test_alarms_and_findings() -> None:
+def test_every_alarm_and_finding_is_documented() -> None:
     assert set(first_cells(DOCS / "troubleshooting.md")) == keys_of("Alarm", "Finding") | INDIRECT
 
 
-def test_configuration_keys() -> None:
+def test_every_configuration_key_is_documented() -> None:
     keys = {value for name, value in vars(ConfigVars).items() if name.isupper()}
     assert {cell for cell in first_cells(DOCS / "configuration.md") if cell.startswith("HSMX_")} == keys
     named = {key for page in PAGES for key in re.findall(r"HSMX_CLUSTER_\w+", page.read_text())}
@@ -56,12 +56,12 @@ def test_configuration_keys() -> None:
         "preferred_delay_min",
     ],
 )
-def test_default_and_range_of_a_setting(setting: str) -> None:
+def test_default_and_range_of_each_setting_are_documented(setting: str) -> None:
     lowest, default, highest = getattr(model, setting.upper())
     assert f"| `{setting}` | {default} | {lowest} to {highest}" in prose(DOCS / "configuration.md")
 
 
-def test_rest_paths(app: Flask) -> None:
+def test_every_rest_path_is_documented(app: Flask) -> None:
     served = {
         f"{method} {re.sub(r'<[^>]+>', 'ID', rule.rule.removeprefix('/network/cluster/'))}"
         for rule in app.url_map.iter_rules()
@@ -71,7 +71,7 @@ def test_rest_paths(app: Flask) -> None:
     assert set(re.findall(r"`((?:GET|POST) api/[^`]+)`", prose(DOCS / "api.md"))) == served
 
 
-def test_signals() -> None:
+def test_every_signal_is_documented() -> None:
     names = {name for name, value in vars(signals).items() if isinstance(value, blinker.Signal)}
     assert names
     assert names <= set(first_cells(DOCS / "integration.md"))

@@ -121,6 +121,6 @@ MI = 1024 * 1024
         ("Archived files", f"{state_files.MAX_ASIDES} sets"),
     ],
 )
-def test_the_limits_are_those_of_the_code(row: str, says: str) -> None:
+def test_documented_limits_match_the_code(row: str, says: str) -> None:
     found = [line for line in (DOCS / "limits.md").read_text().splitlines() if line.startswith(f"| {row}")]
     assert any(says in line for line in found), (found, says)

@@ -27,7 +27,7 @@ def leads_somewhere(page: Path, link: str) -> bool:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name)
-def test_links(page: Path) -> None:
+def test_every_link_in_the_manual_resolves(page: Path) -> None:
     assert not [link for link in links(page) if not leads_somewhere(page, link)]
 
 
@@ -43,7 +43,7 @@ def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
     assert set(DOCS.resolve().iterdir()) <= linked
 
 
-def test_pages_named_in_source_and_tests() -> None:
+def test_manual_pages_named_in_the_code_exist() -> None:
     sources = [
         path
         for folder in (PACKAGE, REPOSITORY / "sample_app", REPOSITORY / "tests")
@@ -59,7 +59,7 @@ def test_pages_named_in_source_and_tests() -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name)
-def test_paths_of_the_repository(page: Path) -> None:
+def test_repository_paths_named_in_the_manual_exist(page: Path) -> None:
     code = [*spans(prose(page)), *(block.text for block in blocks("sh") if block.page == page)]
     assert not [path for text in code for path in PATH.findall(text) if not (REPOSITORY / path).exists()]
 

@@ -49,7 +49,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
     ],
     ids=lambda keys: keys[0],
 )
-def test_what_follows_is_folded_under_the_root_cause_in_any_order(keys):
+def test_consequent_alarms_fold_under_their_root_cause_in_any_order(keys):
     for order in itertools.permutations(keys):
         assert causes(*order) == {keys[0]: None, **dict.fromkeys(keys[1:], keys[0])}
 
@@ -70,7 +70,7 @@ def test_independent_alarms_stay_apart(keys):
     assert causes(*keys) == dict.fromkeys(keys)
 
 
-def test_all_alarms_at_once_end_in_a_cause_that_is_shown():
+def test_every_folded_alarm_leads_to_a_visible_root_cause():
     keys = {key.replace("*", "x") for key in itertools.chain(CAUSES, *CAUSES.values())}
     keys |= {f"peer_{key}" for key in keys}
     for absent in (set(), {"hold", "peer", "restart"}):
@@ -90,7 +90,7 @@ def test_an_unusable_database_stays_critical_on_the_active_gateway():
 
 
 @pytest.mark.parametrize("key", ["database_configuration", "database_tls", "certificate", "of_a_later_version"])
-def test_maintenance_explains_whatever_is_no_threat_on_both_gateways(key):
+def test_maintenance_is_the_cause_of_harmless_alarms_on_both_gateways(key):
     assert causes(key, roles=("passive", "active"), maintenance="own")[key] == "maintenance"
     assert causes(key, f"peer_{key}", maintenance="peer") == {
         "maintenance": None,
@@ -99,7 +99,7 @@ def test_maintenance_explains_whatever_is_no_threat_on_both_gateways(key):
     }
 
 
-def test_maintenance_explains_the_work_but_no_fault_of_the_active_gateway():
+def test_maintenance_is_not_the_cause_of_the_active_gateways_faults():
     planned = ("peer_database", "degraded", "scopes_differ")
     real = ("service_DHCP", "conflict_lan0", "wal_kept", "peer_database_lost")
     assert causes(*planned[1:], *real, maintenance="peer") == {
@@ -124,7 +124,7 @@ def selected(cause_filter, now, *alarms):
     return [entry["key"] for entry in cause_filter.select(alarms, now)]
 
 
-def test_a_consequence_is_news_only_if_it_outlives_its_cause():
+def test_a_consequent_alarm_is_notified_only_if_it_outlives_its_cause():
     cause_filter = CauseFilter()
     assert selected(cause_filter, 0, alarm("peer"), alarm("degraded", cause="peer")) == ["peer"]
     assert selected(cause_filter, OUTLIVE_DELAY_S - 1, alarm("degraded")) == []
@@ -137,7 +137,7 @@ def test_an_alarm_that_was_sent_is_not_cleared_by_being_folded():
     assert selected(cause_filter, 1, alarm("peer"), alarm("degraded", cause="peer")) == ["peer", "degraded"]
 
 
-def test_planned_work_is_no_news():
+def test_planned_work_sends_no_notification():
     assert not selected(CauseFilter(), 0, alarm("maintenance"), alarm("restart"), alarm("peer", cause="maintenance"))
 
 

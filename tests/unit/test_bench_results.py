@@ -40,7 +40,7 @@ def test_a_summary_has_the_documented_form() -> None:
     ]
 
 
-def test_an_interrupted_bench_goes_on_where_it_was() -> None:
+def test_an_interrupted_benchmark_resumes() -> None:
     Results.of_this_source("failover", UNITS).add({"outage": 12.0})
     assert Results.of_this_source("failover", UNITS).count("outage") == 1
     assert Results.of_this_source("failover", UNITS, again=True).count("outage") == 0
@@ -52,14 +52,14 @@ def test_figures_of_another_commit_do_not_count(repository: Path) -> None:
     assert Results.of_this_source("failover", UNITS).count("outage") == 0
 
 
-def test_figures_of_what_a_commit_has_not_touched_do(repository: Path) -> None:
+def test_figures_stay_valid_for_code_that_a_commit_has_not_changed(repository: Path) -> None:
     Results.of_this_source("simulation", UNITS, source="as before").add({"outage": 12.0})
     commit(repository)
     assert Results.of_this_source("simulation", UNITS, source="as before").count("outage") == 1
     assert Results.of_this_source("simulation", UNITS, source="changed").count("outage") == 0
 
 
-def test_a_small_figure_is_not_shown_as_nothing() -> None:
+def test_a_small_figure_is_not_rounded_to_zero() -> None:
     results = Results.of_this_source("failover", UNITS)
     results.add({"outage": 0.026})
     assert "0.026" in results.table()

@@ -86,13 +86,13 @@ def test_a_seed_gives_the_same_faults_each_time_and_another_seed_others() -> Non
     assert first(60) != first(60, seed=8)
 
 
-def test_every_kind_of_fault_comes_in_turn_alone_and_some_at_once() -> None:
+def test_the_schedule_has_every_kind_of_fault_alone_and_some_combined() -> None:
     turn = first(len(KINDS) * 3 // 2)
     assert {episode.case for episode in turn} == {*KINDS, "overlapping"}
     assert [episode.number for episode in turn] == list(range(len(turn)))
 
 
-def test_faults_that_overlap_strike_different_things_and_do_overlap() -> None:
+def test_overlapping_faults_hit_different_parts() -> None:
     mixed = [episode for episode in first(600) if len(episode.faults) > 1]
     assert {len(episode.faults) for episode in mixed} == {2, 3}
     for episode in mixed:
@@ -130,7 +130,7 @@ def test_an_outage_is_what_the_control_answered_and_the_virtual_ip_did_not() -> 
     assert gaps.answered(14, 11.511)[0] == ["gap", 10.5, pytest.approx(10.614)], "nobody asked for a second"
 
 
-def test_a_single_question_that_is_lost_is_not_worth_telling() -> None:
+def test_a_single_lost_ping_is_no_outage() -> None:
     gaps = Gaps(0.004)
     gaps.asked(9, 10.4)
     gaps.control(9)
@@ -138,12 +138,12 @@ def test_a_single_question_that_is_lost_is_not_worth_telling() -> None:
     assert gaps.answered(10, 10.405) == [["seen", 10.405]]
 
 
-def test_answers_of_two_that_follow_each_other_are_one_time() -> None:
+def test_consecutive_answers_of_two_gateways_form_one_overlap() -> None:
     answers = [Interval(1, 1.01), Interval(1.01, 1.02), Interval(1.025, 1.035), Interval(2, 2.01)]
     assert joined(answers, 0.01) == [Interval(1, 1.035), Interval(2, 2.01)]
 
 
-def test_what_a_gateway_without_power_held_does_not_count() -> None:
+def test_addresses_of_a_powered_off_gateway_do_not_count() -> None:
     off = [Interval(3, 4), Interval(6, 7)]
     assert without([Interval(1, 5)], off) == [Interval(1, 3), Interval(4, 5)]
     assert without([Interval(3, 4), Interval(5, 9)], off) == [Interval(5, 6), Interval(7, 9)]
@@ -153,13 +153,13 @@ def test_what_a_gateway_without_power_held_does_not_count() -> None:
 # What is judged
 
 
-def test_every_kind_has_a_bound_with_a_reason_and_can_be_done() -> None:
+def test_every_kind_of_fault_has_a_bound_and_an_injector() -> None:
     assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(DEEDS)
     assert not FAULTS.keys() & HARMLESS.keys()
     assert all(bound([kind], arbiter=arbiter).why for kind in KINDS for arbiter in ArbiterUse)
 
 
-def test_a_good_record_is_found_good() -> None:
+def test_a_record_without_violations_passes() -> None:
     verdict = judge(good())
     assert verdict.violations == ()
     assert (verdict.case, verdict.faults, verdict.lost) == ("power_off_after_stall", 1, 0)
@@ -185,7 +185,7 @@ def test_two_macs_that_answer_are_reported() -> None:
     assert broken(record) == ["two_holders"]
 
 
-def test_both_may_serve_while_nothing_passes_between_them() -> None:
+def test_both_gateways_may_serve_during_a_partition() -> None:
     record = good("partition", on="both")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105)
     assert broken(record) == []
@@ -205,13 +205,13 @@ def test_both_may_serve_while_nothing_passes_between_them() -> None:
         (ArbiterUse.REQUIRED, ["kill_etcd"], 0),
     ],
 )
-def test_with_an_arbiter_two_serve_only_where_it_may_not_answer(
+def test_with_an_arbiter_both_may_serve_only_while_it_is_unreachable(
     arbiter: ArbiterUse, kinds: list[str], most_ms: float
 ) -> None:
     assert bound(kinds, arbiter=arbiter).two_ms == pytest.approx(most_ms)
 
 
-def test_what_an_arbiter_allows_is_judged_by_how_the_pair_uses_it() -> None:
+def test_the_overlap_bound_depends_on_the_arbiter_mode() -> None:
     for arbiter, found in ((ArbiterUse.NONE, []), (ArbiterUse.REQUIRED, ["two_holders"])):
         record = good("partition", on="both")
         record.begin("episode 3", 100, 113, arbiter=arbiter)
@@ -254,7 +254,7 @@ def test_the_firmwares_own_web_app_is_not_judged() -> None:
     assert broken(record) == []
 
 
-def test_an_address_that_no_kernel_has_is_an_outage_whether_or_not_somebody_asked() -> None:
+def test_an_address_that_no_kernel_holds_is_an_outage_without_pings() -> None:
     record = Record(span for span in good().spans if span.lane != NO_ANSWER)
     assert judge(record).none_ms == pytest.approx(150)
     gone = Record(span for span in record.spans if span.lane != lane(HELD, "b"))
@@ -267,7 +267,7 @@ def test_a_fault_of_the_passive_gateway_may_cost_no_outage() -> None:
     assert broken(record) == ["none"]
 
 
-def test_while_several_faults_last_there_may_be_none_but_not_for_long_afterwards() -> None:
+def test_an_outage_is_allowed_during_overlapping_faults_and_briefly_after() -> None:
     record = good()
     record.add(FAULT, "power_off", 102, 106, gateway="b", on="passive", amount=0, refused="")
     record.add(NO_ANSWER, "gap", 102, 107)
@@ -277,7 +277,7 @@ def test_while_several_faults_last_there_may_be_none_but_not_for_long_afterwards
     assert broken(record) == ["none"]
 
 
-def test_what_costs_no_more_together_than_alone_is_counted_from_the_beginning() -> None:
+def test_overlapping_faults_without_extra_bound_are_timed_from_the_first() -> None:
     record = still("kill_web")
     record.add(FAULT, "clock_agent", 102, 106, gateway="b", on="passive", amount=0, refused="")
     assert broken(record) == []
@@ -285,21 +285,21 @@ def test_what_costs_no_more_together_than_alone_is_counted_from_the_beginning() 
     assert broken(record) == ["none"]
 
 
-def test_two_at_the_passive_gateway_may_cost_no_more_than_one() -> None:
+def test_two_faults_of_the_passive_gateway_allow_no_outage() -> None:
     record = still("freeze_agent", on="passive")
     record.add(FAULT, "pull_lan", 102, 106, gateway="b", on="passive", amount=0, refused="")
     record.add(NO_ANSWER, "gap", 103, 104)
     assert broken(record) == ["none"]
 
 
-def test_what_costs_nothing_may_not_move_the_role() -> None:
+def test_a_failover_after_a_harmless_fault_is_reported() -> None:
     assert broken(still("kill_web")) == broken(still("power_off", on="passive")) == []
     for record in (still("kill_web"), still("power_off", on="passive")):
         record.add(lane(ROLE, "b"), "active", 112, 113, term=5)
         assert broken(record) == ["moved_for_nothing"]
 
 
-def test_what_runs_on_one_gateway_only_may_not_go_on_running_on_both() -> None:
+def test_an_active_only_service_running_on_both_gateways_is_reported() -> None:
     record = still("failover")
     record.add(lane(SERVED, "b"), "DHCP", 102, 103.5)
     assert broken(record) == []
@@ -323,7 +323,7 @@ def test_until_both_agents_have_started_nobody_can_serve() -> None:
     assert broken(record) == ["none"]
 
 
-def test_after_a_partition_two_may_not_go_on() -> None:
+def test_two_active_gateways_after_a_partition_are_reported() -> None:
     record = good("partition", on="both")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 104, 105.1)
     assert broken(record) == []
@@ -331,7 +331,7 @@ def test_after_a_partition_two_may_not_go_on() -> None:
     assert broken(record) == ["two_holders"]
 
 
-def test_a_gateway_without_power_is_no_reason_for_two() -> None:
+def test_a_powered_off_gateway_excuses_no_overlap() -> None:
     assert bound(["power_off", "kill_web"]).two_ms < 100
     assert bound(["power_off", "cut_links", "isolated"]).two_ms == float("inf")
 
@@ -352,7 +352,7 @@ def test_a_lost_write_is_reported() -> None:
     assert judge(record).lost == 2
 
 
-def test_a_pair_that_does_not_get_into_order_is_reported() -> None:
+def test_a_pair_that_does_not_converge_is_reported() -> None:
     record = Record(span for span in good().spans if span.lane != WORKED)
     assert broken(record) == ["unconverged"]
     record.add(WORKED, "not in order", 105, 106, why="gateway-a is not ready")
@@ -370,7 +370,7 @@ def test_a_term_that_falls_is_reported() -> None:
     assert highest_terms(good()) == {"a": 4, "b": 5}
 
 
-def test_a_fault_that_could_not_be_done_does_not_count() -> None:
+def test_a_fault_that_could_not_be_injected_does_not_count() -> None:
     record = good()
     record.add(FAULT, "kill_web", 102, 103, gateway="b", on="passive", amount=0, refused="not done: it has no power")
     assert judge(record).faults == 1
@@ -396,7 +396,7 @@ def test_a_record_survives_a_file_and_an_unfinished_line(tmp_path: Path) -> None
     assert len(numbered(found)) == 2
 
 
-def test_the_picture_is_whole_and_tells_what_broke() -> None:
+def test_the_timeline_picture_is_valid_and_names_the_violation() -> None:
     record = good()
     record.add(lane(HELD, "a"), VIRTUAL_IP, 107, 107.002)
     record.add(LOST, "lost", 112, 112, count=1, names=["<b1>"])
@@ -420,7 +420,7 @@ def test_a_picture_of_a_whole_run_has_all_of_its_faults() -> None:
 
 
 @pytest.mark.parametrize("fault, kept", [("stop_agent", True), ("restart_agent", True), ("kill_backend", False)])
-def test_an_agent_that_ends_alone_leaves_the_address_with_its_lease(fault: str, kept: bool) -> None:
+def test_the_address_of_a_killed_agent_expires_with_its_lease(fault: str, kept: bool) -> None:
     record = good("partition", on="both")
     record.add(FAULT, fault, 102, 104, gateway="a", on="active")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105.2)
@@ -436,7 +436,5 @@ def test_an_agent_that_ends_alone_leaves_the_address_with_its_lease(fault: str, 
         (("wrong_vlan", "pull_sync"), False),
     ],
 )
-def test_a_dead_agent_that_nobody_can_see_may_have_the_address_for_its_lease(
-    kinds: tuple[str, ...], unattended: bool
-) -> None:
+def test_an_unreachable_dead_agent_may_hold_the_address_for_its_lease(kinds: tuple[str, ...], unattended: bool) -> None:
     assert (3000 < bound(kinds).two_ms < 4000) is unattended

@@ -49,7 +49,9 @@ OFFLINE = ["guests on lan0 are offline"]
         (True, {"green": True, "moved": True, "damage": OFFLINE}, [Outcome.FALSE_GREEN, Outcome.FALSE_ALARM]),
     ],
 )
-def test_an_observation_has_its_outcomes(harmless: bool, observed: dict[str, Any], outcomes: list[Outcome]) -> None:
+def test_observations_are_classified_into_outcomes(
+    harmless: bool, observed: dict[str, Any], outcomes: list[Outcome]
+) -> None:
     assert judge(Observation(EPISODE, harmless, **observed)) == outcomes
 
 
@@ -76,7 +78,7 @@ def test_load_excuses_only_what_it_can_cause(key: str, busy: bool, stalled: bool
     assert caused_by_load(key, stalled=True) == stalled
 
 
-def test_150_episodes_have_every_kind_on_each_of_its_sides() -> None:
+def test_150_episodes_cover_every_kind_on_each_gateway() -> None:
     episodes = draw_episodes(seed=3, count=150)
     assert {(each.kind, each.side) for each in episodes} == {
         (name, side) for name, kind in KINDS.items() for side in kind.sides

@@ -21,12 +21,12 @@ def test_only_addresses_that_were_set_before_are_removed() -> None:
     assert remove == [("lan0", "10.0.0.1/24")]
 
 
-def test_a_leased_address_is_nobodys_but_the_agents() -> None:
+def test_the_firmware_leaves_leased_addresses_to_the_agent() -> None:
     add, remove = plan([], [LAN], managed=[("lan0", "10.0.0.100/32")])
     assert (add, remove) == ([], [])
 
 
-def test_what_is_as_it_should_be_is_left_alone() -> None:
+def test_correct_addresses_are_left_unchanged() -> None:
     assert plan([("lan0", "10.0.0.1/24")], [LAN], managed=[("lan0", "10.0.0.1/24")]) == ([], [])
 
 
@@ -102,7 +102,7 @@ def applied(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[
     return dict(seen[0].ports) if seen else None
 
 
-def test_what_the_cluster_settings_state_comes_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_addresses_from_the_cluster_settings_take_precedence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(network, "read_ports", lambda: [LAN])
     daemon = Daemon(tmp_path, tmp_path / "result.json")
     stated = tmp_path / network.STATED_FILE

@@ -78,7 +78,7 @@ except KeyError:
     assert all(line.isprintable() and "hunter2" not in line for line in lines)
 
 
-def test_a_command_that_fails_in_a_unit_says_so_as_an_error() -> None:
+def test_a_failing_command_under_systemd_logs_at_error_priority() -> None:
     code = """
 from flask_hsmx_cluster import errors
 from flask_hsmx_cluster.core.cli import base
@@ -88,7 +88,7 @@ base.print_error(errors.ConfigError("It is wrong.", "Correct it."))
     assert said(to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
 
 
-def test_elsewhere_a_line_has_time_and_level() -> None:
+def test_outside_the_journal_a_log_line_has_time_and_level() -> None:
     lines = said(to_journal=False)
     assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond")
     assert lines[0][:2] == "20"
@@ -99,7 +99,7 @@ def levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
     return [(record.levelno, record.getMessage()) for record in caplog.records]
 
 
-def test_a_trouble_is_said_once_for_each_cause_and_when_it_is_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_recurring_failure_is_logged_once_per_cause_and_on_recovery(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     trouble = Trouble(log, "It works again", logging.WARNING)
     trouble.over()
@@ -117,7 +117,7 @@ def test_a_trouble_is_said_once_for_each_cause_and_when_it_is_over(caplog: pytes
     assert levels(caplog)[3:] == [(30, "No route")], "it has begun again"
 
 
-def test_only_what_nobody_has_foreseen_has_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
+def test_only_unexpected_errors_log_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     trouble = Trouble(log, "It works again")
     trouble.failed("PostgreSQL is being restarted")
@@ -166,7 +166,7 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
         ("renew_failed", "critical", "The lease could not be renewed", logging.ERROR),
     ],
 )
-def test_a_warning_is_for_what_a_person_should_look_at(kind: str, severity: str, text: str, expected: int) -> None:
+def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, text: str, expected: int) -> None:
     assert event_log.event_level(kind, severity, text) == expected
 
 
@@ -212,7 +212,7 @@ def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogC
     assert [level for level, _text in levels(caplog)] == [logging.INFO, logging.INFO]
 
 
-def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_brief_alarm_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
     for now in (5.0, 15.0):
         alarms.update([alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
@@ -220,7 +220,7 @@ def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.L
     assert levels(caplog) == []
 
 
-def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_alarms_with_one_cause_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
     first = alarm("warning", "Cause.", "peer")
     second = alarm("critical", "More.", "degraded")

@@ -57,7 +57,7 @@ def test_nesting_is_bounded():
     assert len(keys_in(restored(list(keys), keys))) == MAX_DEPTH
 
 
-def test_too_many_keys_stay_at_home():
+def test_sentence_keys_are_omitted_from_an_oversized_message():
     message = {"text": Sentence("Row %(row)s", row="x" * MAX_SIZE)}
     assert with_keys(message) == message
 

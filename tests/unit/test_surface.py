@@ -51,7 +51,7 @@ def is_kept(name: str, before: str, now: str | None) -> bool:
 
 
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
-def test_everything_released_is_there_as_it_was(release: Path, present: dict[str, str]) -> None:
+def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str, str]) -> None:
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
         for name, before in released(release).items()
@@ -123,5 +123,5 @@ def note_values(value: object, seen: dict[str, list[object]]) -> None:
         ("route /role", "role", None, False),
     ],
 )
-def test_less_may_be_asked_of_callers_and_nothing_else(name: str, before: str, now: str | None, kept: bool) -> None:
+def test_a_compatible_change_may_require_less_of_callers(name: str, before: str, now: str | None, kept: bool) -> None:
     assert is_kept(name, before, now) is kept

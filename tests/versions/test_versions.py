@@ -81,7 +81,7 @@ def from_conda_forge(package: str, directory: Path) -> Path:
         pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
     ],
 )
-def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
+def test_the_oldest_and_newest_library_versions_pass(tmp_path: Path, resolution: str, version: str) -> None:
     environment = tmp_path / "environment"
 
     def install(*arguments: str) -> None:
@@ -104,7 +104,7 @@ def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
         ),
     ],
 )
-def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
+def test_the_oldest_and_newest_postgresql_versions_pass(version: str, psycopg: str, files: list[str]) -> None:
     """The stage ``replication`` itself has Debian's PostgreSQL and the compiled psycopg."""
     with tempfile.TemporaryDirectory(prefix="pg-hsmx-") as directory:
         Path(directory).chmod(0o755)  # servers run as another user

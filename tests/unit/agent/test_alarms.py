@@ -22,7 +22,7 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
 
 
-def test_begin_and_end_are_recorded_once() -> None:
+def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
     events: list[tuple[str, ...]] = []
     registry = AlarmRegistry(lambda *event: events.append(event))
     for alarms in ([Alarm("disk", "warning", "Low.")], [Alarm("disk", "critical", "Full.")], [], []):
@@ -30,7 +30,7 @@ def test_begin_and_end_are_recorded_once() -> None:
     assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
-def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
+def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = world.b.agent.membership.started_at + 86400
@@ -43,7 +43,7 @@ def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
     assert {one["key"]: one["since_s"] for one in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
 
 
-def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
+def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
     hand = ArbiterClient(None)
     hand.seen(False, "away")
     hand.since = -1.0

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("author", ["A", "B"])
-def test_a_change_is_in_force_on_both(world: World, author: str) -> None:
+def test_saved_settings_apply_on_both_gateways(world: World, author: str) -> None:
     assert world.edited(author, boot_hold_s=7) == {"revision": 3, "delivered": True, "unprobed": 0}
     assert (hold_s(world.a), hold_s(world.b)) == (7, 7)
     for gateway in (world.a, world.b):
@@ -34,9 +34,7 @@ def test_a_change_is_in_force_on_both(world: World, author: str) -> None:
         assert gateway.store.revision_state().prepared is None
 
 
-def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_peer_is_warned_before_settings_are_applied(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """It asks for the former addresses still: that these are silent must not look like a death."""
     there = world.b.heartbeat
     seen: list[int] = []
@@ -47,32 +45,32 @@ def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
     assert seen[0] == 1
 
 
-def test_what_was_edited_from_an_older_revision_is_refused(world: World) -> None:
+def test_settings_based_on_an_old_revision_are_refused(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     world.edited("B", boot_hold_s=7)
     with pytest.raises(RequestRefused, match="changed meanwhile: revision 3"):
         world.a.service.propose(settings, 2)
 
 
-def test_no_change_is_no_revision(world: World) -> None:
+def test_unchanged_settings_create_no_revision(world: World) -> None:
     assert world.edited("A") == {"revision": 2, "delivered": True, "unprobed": 0}
 
 
-def test_nonsense_is_refused_with_the_field(world: World) -> None:
+def test_invalid_settings_are_refused_with_the_field_name(world: World) -> None:
     with pytest.raises(ChecksFailed) as failed:
         world.edited("A", lease_s=1)
     assert {finding.field for finding in failed.value.findings} == {"advanced.lease_s"}
     assert world.a.store.revision_state().applied.number == 2
 
 
-def test_members_do_not_come_and_go_by_editing(world: World) -> None:
+def test_editing_settings_cannot_add_or_remove_members(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     del settings["nodes"][1]
     with pytest.raises(ChecksFailed, match="cannot be added or removed"):
         world.a.service.propose(settings, 2)
 
 
-def test_a_new_virtual_ip_that_somebody_has_is_refused(world: World) -> None:
+def test_a_virtual_ip_that_is_in_use_is_refused(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     settings["virtual_ips"][0]["address"] = "10.0.0.101/24"
     world.a.heartbeat.stranger = "02:66:66:66:66:66"
@@ -83,7 +81,7 @@ def test_a_new_virtual_ip_that_somebody_has_is_refused(world: World) -> None:
     assert world.a.service.propose(settings, 2)["delivered"]
 
 
-def test_what_does_not_fit_the_other_gateway_is_refused_on_both(world: World) -> None:
+def test_settings_that_do_not_fit_the_peer_are_refused_on_both(world: World) -> None:
     world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "backup0"]
     with pytest.raises(ChecksFailed, match="no interface backup0"):
         world.edited("A", boot_hold_s=7)
@@ -125,7 +123,7 @@ def test_the_absent_gateway_gets_the_change_later(world: World) -> None:
     assert deliver(world.a) == "nothing to deliver"
 
 
-def test_a_returning_gateway_fetches_by_itself(world: World) -> None:
+def test_a_returning_gateway_fetches_new_settings_automatically(world: World) -> None:
     world.cut = True
     world.edited("A", boot_hold_s=7)
     world.cut = False
@@ -163,7 +161,7 @@ def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(
 
 @pytest.mark.parametrize("asker", ["A", "B"])
 @pytest.mark.parametrize("keep", ["mine", "theirs"])
-def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
+def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: World, asker: str, keep: str) -> None:
     world.cut = True
     world.edited("A", boot_hold_s=7)
     world.edited("B", boot_hold_s=9)
@@ -195,7 +193,7 @@ def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
 @pytest.mark.parametrize("at", range(1, 5))
 @pytest.mark.parametrize("author", ["A", "B"])
 @pytest.mark.slow
-def test_a_crash_after_each_message_heals(world: World, author: str, at: int, delivered: bool) -> None:
+def test_settings_converge_after_a_crash_at_each_message(world: World, author: str, at: int, delivered: bool) -> None:
     world.tap = Stop(at, delivered)
     with pytest.raises(Stop.Died):
         for _ in range(2):
@@ -240,7 +238,7 @@ def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeyp
 # -- the rest -----------------------------------------------------------------------------------------------------
 
 
-def test_failover_from_either_side(world: World) -> None:
+def test_a_failover_can_be_requested_on_either_gateway(world: World) -> None:
     assert world.b.service.failover()["took_ms"] == 1.0  # relayed to the active
     assert (world.a.heartbeat.role, world.b.heartbeat.role) == ("passive", "active")
     world.b.service.failover()
@@ -250,7 +248,7 @@ def test_failover_from_either_side(world: World) -> None:
         world.a.service.failover()
 
 
-def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(world: World) -> None:
+def test_peer_requests_work_when_the_peers_new_version_cannot_be_stored(world: World) -> None:
     upgraded = world.a.agent.cluster
     upgraded.config = replace(upgraded.config, firmware_version="5.4")
     with full_disk(world.b.store):
@@ -261,7 +259,7 @@ def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(
     assert world.restart("B").service.status()["peer"]["firmware"] == "5.4"
 
 
-def test_settings_that_a_late_port_kept_out_of_force_come_into_force_with_it(world: World) -> None:
+def test_settings_are_applied_when_a_missing_port_appears(world: World) -> None:
     """At boot a port may come up later than the agent: the gateway must not stay out of its cluster for that."""
     heartbeat = world.b.heartbeat
     job = world.b.jobs()["put settings in force"][1]
@@ -278,7 +276,7 @@ def test_settings_that_a_late_port_kept_out_of_force_come_into_force_with_it(wor
     assert job() == "in force" and len(heartbeat.applied) == applied, "once"
 
 
-def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -> None:
+def test_settings_that_cannot_be_applied_raise_an_alarm_with_the_reason(world: World) -> None:
     service = world.b.service
     heartbeat = world.b.heartbeat
 
@@ -311,7 +309,7 @@ def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -
     assert service.status()["node"]["role"] == "passive"
 
 
-def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> None:
+def test_leaving_clears_the_alarm_about_unapplied_settings(world: World) -> None:
     service = world.b.service
     heartbeat = world.b.heartbeat
     heartbeat.membership = None
@@ -375,7 +373,7 @@ def test_status_has_the_documented_keys(world: World) -> None:
     assert status["cluster"]["revision"] == 2
 
 
-def test_ports_of_both(world: World) -> None:
+def test_the_ports_of_both_gateways_are_listed(world: World) -> None:
     assert world.a.service.ports() == {"ports": world.a.heartbeat.own_ports}
     assert world.a.service.peer_ports() == {"ports": world.b.heartbeat.own_ports, "node_name": "B"}
     world.cut = True
@@ -383,7 +381,7 @@ def test_ports_of_both(world: World) -> None:
         world.a.service.peer_ports()
 
 
-def test_living_links_go_first_from_own_addresses(world: World) -> None:
+def test_peer_requests_prefer_live_links_and_use_own_addresses(world: World) -> None:
     world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     world.posted.clear()
     world.a.service.peer_ports()
@@ -426,7 +424,7 @@ def test_a_late_refusal_is_an_event(world: World) -> None:
     assert event["text"].endswith("refused: The data is behind.")
 
 
-def test_peer_messages_that_are_none_are_counted(world: World) -> None:
+def test_malformed_peer_messages_are_counted(world: World) -> None:
     for message in (b"junk", b"HSMs" + bytes(200)):
         with pytest.raises(RequestRefused, match="not accepted"):
             world.a.service.peer(base64.b64encode(message).decode(), "127.0.0.1")
@@ -444,7 +442,7 @@ def test_peer_messages_that_are_none_are_counted(world: World) -> None:
         b'{"ok": true, "result": ' + b"[" * 100_000,
     ],
 )
-def test_an_answer_of_the_other_gateway_that_nobody_could_show_is_none(
+def test_a_peer_reply_that_cannot_be_displayed_is_refused(
     world: World, monkeypatch: pytest.MonkeyPatch, answer: bytes
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", lambda _sealed, _request: answer)
@@ -456,7 +454,7 @@ STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ff
 
 
 @pytest.mark.parametrize("address", STRANGE)
-def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str) -> None:
+def test_peer_requests_are_accepted_from_link_addresses_only(world: World, address: str) -> None:
     assert not world.a.agent.cluster.is_peer_address(address)
     world.tap = lambda to, path, deliver: world.answer_from(address) if path.endswith("/peer") else deliver()
     with pytest.raises(ClusterError, match="address that is not"):
@@ -465,7 +463,7 @@ def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str)
 
 
 @pytest.mark.parametrize("address", ["10.9.0.2", "::ffff:10.9.0.2", "127.0.0.1", "::1"])
-def test_link_addresses_and_a_web_server_in_front_are_fine(world: World, address: str) -> None:
+def test_peer_requests_are_accepted_through_a_local_proxy(world: World, address: str) -> None:
     assert world.a.agent.cluster.is_peer_address(address)
 
 
@@ -528,7 +526,7 @@ def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World
     assert world.a.service.peer_ports()["node_name"] == "B"
 
 
-def test_virtual_devices_say_nothing_about_the_machine(world: World) -> None:
+def test_virtual_devices_do_not_identify_the_machine(world: World) -> None:
     """Their MACs are others at each boot, and they may be there before any network card is."""
     world.b.store.close()
     heartbeat = FakeHeartbeat(2)
@@ -549,7 +547,7 @@ def test_a_cloned_disk_whose_network_cards_come_up_late_stays_out(world: World) 
     assert not clone.service.settings()["formed"]
 
 
-def test_a_store_that_cannot_be_put_in_force_at_start_is_told(world: World) -> None:
+def test_settings_that_fail_to_apply_at_start_are_reported(world: World) -> None:
     world.b.heartbeat.membership = None
     world.b.heartbeat.refuse = "No such device"
     world.b.store.close()
@@ -557,7 +555,7 @@ def test_a_store_that_cannot_be_put_in_force_at_start_is_told(world: World) -> N
     assert "apply_failed" in world.b.event_kinds()
 
 
-def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
+def test_other_network_managers_appear_in_preflight_alarms_and_jobs(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     there = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.errors import ConfigError
 GOOD = AgentConfig("/state", "/state/agent.sock", "5.3", allowed_uids=(33, 1000), node_name="A")
 
 
-def test_travels_unchanged() -> None:
+def test_the_agent_config_survives_json() -> None:
     assert AgentConfig.from_json(GOOD.to_json()) == GOOD
     assert AgentConfig.from_json(GOOD.to_json().encode()) == GOOD
 
@@ -46,12 +46,12 @@ def test_malformed_configurations_are_refused(change: dict[str, object]) -> None
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", "null", "{}"])
-def test_what_is_no_configuration_is_refused(text: str) -> None:
+def test_json_that_is_no_object_is_refused(text: str) -> None:
     with pytest.raises(ConfigError):
         AgentConfig.from_json(text)
 
 
-def test_the_slow_half_loads_neither_the_web_nor_the_database_driver() -> None:
+def test_the_agent_imports_neither_flask_nor_the_database_driver() -> None:
     """The agent has 70 MB; scapy alone takes half of it."""
     script = (
         "import re, sys; import flask_hsmx_cluster.agent.control_server\n"

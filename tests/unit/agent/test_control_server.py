@@ -107,24 +107,24 @@ def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
     return raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
 
 
-def test_the_table_names_signals_and_choices_that_exist() -> None:
+def test_declared_signals_and_choices_exist() -> None:
     assert all(hasattr(signals, verb.signal[0]) for verb in VERBS.values() if verb.signal)
     assert set(VERBS["renewal_begin"].arguments["kind"].schema["enum"]) == set(KINDS)
     assert set(VERBS["sweep"].arguments["action"].schema["enum"]) == set(ACTIONS)
 
 
-def test_answers(server: ControlServer) -> None:
+def test_the_server_passes_arguments_and_returns_the_reply(server: ControlServer) -> None:
     assert client(server).call("events", limit=5) == {"verb": "events", "arguments": {"limit": 5}}
     assert client(server).call("leave", force=True)["arguments"] == {"force": True}
 
 
-def test_mode_and_owner(server: ControlServer) -> None:
+def test_the_socket_has_the_documented_mode_and_owner(server: ControlServer) -> None:
     found = server._path.stat()
     assert stat.S_IMODE(found.st_mode) == 0o660
     assert found.st_gid == server._path.parent.stat().st_gid
 
 
-def test_strangers_are_refused(server: ControlServer) -> None:
+def test_unlisted_user_ids_are_refused(server: ControlServer) -> None:
     server._allowed.clear()
     with pytest.raises(NotAllowed, match=f"User id {os.getuid()}"):
         client(server).call("status")
@@ -148,7 +148,7 @@ def test_strangers_are_refused(server: ControlServer) -> None:
         b"[" * 100_000 + b"\n",
     ],
 )
-def test_malformed_lines(server: ControlServer, line: bytes) -> None:
+def test_malformed_lines_are_refused(server: ControlServer, line: bytes) -> None:
     answer = raw(server, line)
     assert answer["ok"] is False
     assert answer["error"]["code"] == "refused"
@@ -193,7 +193,7 @@ def test_lines_are_bounded(server: ControlServer) -> None:
     assert "too long" in raw(server, b"x" * (MAX_LINE + 100_000))["error"]["message"]
 
 
-def test_a_line_that_is_cut_off(server: ControlServer) -> None:
+def test_a_truncated_line_is_refused(server: ControlServer) -> None:
     assert "cut off" in raw(server, b'{"verb": "sta', close=True)["error"]["message"]
 
 
@@ -231,9 +231,7 @@ def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
     assert sum(answer["ok"] for answer in answers) == control_server.MAX_RELAYED + 1
 
 
-def test_those_who_wait_for_the_other_gateway_leave_room_for_everything_else(
-    server: ControlServer, service: EchoDispatcher
-) -> None:
+def test_slow_requests_leave_room_for_others(server: ControlServer, service: EchoDispatcher) -> None:
     """Pages that show a comparison ask again and again; while the other gateway was silent they took all places."""
     service.gate.clear()
     verbs = [("verified", {}), ("quarantine", {}), ("quarantine_row", {"row_id": 1}), ("peer_ports", {})] * 4
@@ -254,7 +252,7 @@ def test_those_who_wait_for_the_other_gateway_leave_room_for_everything_else(
     assert sum(answer["ok"] for answer in answers) == control_server.MAX_SLOW_REQUESTS
 
 
-def test_more_than_all_places_wait_for_one(server: ControlServer, service: EchoDispatcher) -> None:
+def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer, service: EchoDispatcher) -> None:
     service.gate.clear()
     answers: list[dict[str, Any]] = []
 
@@ -325,9 +323,7 @@ def test_errors_keep_their_type_and_bugs_show_no_traceback(
     assert "secret detail" in caplog.text
 
 
-def test_an_agent_that_is_being_stopped_is_taken_for_one_that_is_not_there(
-    server: ControlServer, service: EchoDispatcher
-) -> None:
+def test_a_stopping_agent_appears_as_unavailable(server: ControlServer, service: EchoDispatcher) -> None:
     service.failure = LoopEnded("The agent is being stopped.")
     with pytest.raises(AgentUnavailable, match="cut off"):
         client(server).call("status")
@@ -405,9 +401,7 @@ def test_a_flood_from_the_network_leaves_the_other_gateway_its_rate(rated: Contr
     _flood(rated, "peer", "10.9.0.2")
 
 
-def test_an_answer_that_no_caller_would_read_to_its_end_is_refused(
-    server: ControlServer, service: EchoDispatcher
-) -> None:
+def test_an_oversized_reply_is_refused(server: ControlServer, service: EchoDispatcher) -> None:
     service.reply = {"text": "x" * MAX_LINE}
     with pytest.raises(RequestRefused, match="too long"):
         client(server).call("status")

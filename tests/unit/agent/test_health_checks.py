@@ -35,7 +35,7 @@ def answering(server: socket.socket, answer: bytes) -> Iterator[None]:
 
 
 @pytest.mark.parametrize(("answer", "silent"), [(b"N", False), (b"S", False), (b"H", True), (b"", True)])
-def test_a_server_on_tcp(answer: bytes, silent: bool) -> None:
+def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
     server = socket.create_server(("127.0.0.1", 0))
     url = f"postgresql+psycopg://user:secret@127.0.0.1:{server.getsockname()[1]}/hotel"
     with answering(server, answer):
@@ -44,23 +44,23 @@ def test_a_server_on_tcp(answer: bytes, silent: bool) -> None:
     assert "secret" not in words
 
 
-def test_a_server_on_a_unix_socket(tmp_path: Path) -> None:
+def test_a_database_on_a_unix_socket_is_probed(tmp_path: Path) -> None:
     server = socket.socket(socket.AF_UNIX)
     server.bind(str(tmp_path / ".s.PGSQL.5432"))
     with answering(server, b"N"):
         assert health_checks.database_is_silent(f"postgresql+psycopg:///hotel?host={tmp_path}") == (False, "it answers")
 
 
-def test_nobody_there(tmp_path: Path) -> None:
+def test_a_closed_database_port_is_silent(tmp_path: Path) -> None:
     assert health_checks.database_is_silent(f"postgresql+psycopg:///hotel?host={tmp_path}")[0]
     assert health_checks.database_is_silent("no url at all")[0]
 
 
-def test_a_file_is_never_silent() -> None:
+def test_sqlite_is_never_silent() -> None:
     assert not health_checks.database_is_silent("sqlite:////tmp/x.db")[0]
 
 
-def test_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_disk_space_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     low, words = health_checks.disk_is_low([str(tmp_path)])
     assert not low
     assert "MB free" in words

@@ -120,7 +120,11 @@ def declare(gateway, **changes):
         config,
         gateway.store,
         gateway.heartbeat,
-        parts={FilesProcess: FilesProcess(), ServicesProcess: ServicesProcess(), ServicesClient: ServicesClient(None, pytest.fail)},
+        parts={
+            FilesProcess: FilesProcess(),
+            ServicesProcess: ServicesProcess(),
+            ServicesClient: ServicesClient(None, pytest.fail),
+        },
         wake=pytest.fail,
         job_status=list,
         exit_process=pytest.fail,
@@ -229,7 +233,7 @@ def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
 
 
 @pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
-def test_an_unreadable_report_is_not_green(world, answer):
+def test_an_unreadable_proof_report_is_not_ready(world, answer):
     world.b.agent.rpc.handle("proofs", lambda _sender, _arguments: answer)
     with pytest.raises(RequestRefused, match="cannot be read"):
         world.a.service.failover()

@@ -79,7 +79,7 @@ def truncated(share: float) -> Callable[[Path], None]:
         altered("PRAGMA user_version = -1"),
     ],
 )
-def test_whatever_is_wrong_with_it_this_gateway_is_no_member(path: Path, harm: Callable[[Path], None]) -> None:
+def test_any_damage_to_the_store_keeps_the_gateway_out_of_the_cluster(path: Path, harm: Callable[[Path], None]) -> None:
     harm(path)
     with pytest.raises(StoreDamaged) as found:
         NodeStore(path).check_integrity()
@@ -132,7 +132,7 @@ def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
     assert noticed > 5
 
 
-def test_it_answers_everybody_and_is_reset_on_request(path: Path) -> None:
+def test_recovery_mode_reports_the_damage_and_repairs_on_request(path: Path) -> None:
     truncated(0.5)(path)
     path.with_name("node.sqlite-wal").write_bytes(b"rest")
     left = threading.Event()
@@ -164,14 +164,14 @@ def test_a_store_of_a_later_version_says_what_to_do_and_is_put_aside_on_request(
     NodeStore(path).close()
 
 
-def test_what_beginning_anew_does_not_mend_is_not_archive_store(path: Path) -> None:
+def test_a_full_disk_does_not_archive_the_store(path: Path) -> None:
     service = RecoveryDispatcher(str(path.parent), StoreError("The disk is full.", "Free some space."), pytest.fail)
     with pytest.raises(StoreError, match="disk is full"):
         service.repair_store()
     assert path.exists()
 
 
-def test_a_term_that_nobody_can_have_is_no_heartbeat() -> None:
+def test_a_heartbeat_with_an_impossible_term_is_rejected() -> None:
     def codec(node: bytes, peer: bytes) -> Codec:
         return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], Challenges())
 
@@ -184,7 +184,7 @@ def test_a_term_that_nobody_can_have_is_no_heartbeat() -> None:
         assert here.decode(there.encode(wrong, 1, 0.0), 1, 0.0) is DropReason.MALFORMED
 
 
-def test_counters_that_are_nearly_used_up_begin_anew_with_the_next_cluster(path: Path) -> None:
+def test_nearly_exhausted_term_counters_reset_with_the_next_cluster(path: Path) -> None:
     store = NodeStore(path)
     store.forget_cluster()
     assert store.terms.highest_reserved() == 20, "others only grow: the next cluster may be the same one"

@@ -23,7 +23,7 @@ def jobs() -> Iterator[Jobs]:
     found.stop()
 
 
-def test_a_job_apart_runs_while_all_others_wait_for_a_database_that_stands_still() -> None:
+def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
     """Health was not looked at any more: nobody learned that the database was the one that stood still."""
     jobs = Jobs()
     answered = threading.Event()
@@ -65,9 +65,7 @@ class Runs:
         return self.done.acquire(timeout=10)
 
 
-def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_counted_it_as_ended(
-    jobs: Jobs, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_job_woken_while_it_runs_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
     """The scheduler dropped that run, and nobody armed the job any more."""
     run = Runs(lambda: jobs.wake("x"))
     counted = threading.Event()
@@ -93,7 +91,7 @@ def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
     assert run.next()
 
 
-def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_whose_interval_cannot_be_read_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
     """A renewal reads from the node store how often it is to be looked at."""
     monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.FALLBACK_INTERVAL_S", 0.0)
 
@@ -106,7 +104,7 @@ def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: p
     assert run.next()
 
 
-def test_a_job_that_the_agents_end_makes_fail_is_not_in_the_log(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_job_that_fails_during_shutdown_is_not_logged(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
     begun = threading.Event()
     ended = threading.Event()
 

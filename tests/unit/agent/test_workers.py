@@ -49,7 +49,7 @@ def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[Linked]:
     linked.line._socket.close()
 
 
-def test_an_answer_that_is_too_long_is_told_as_such_and_the_next_question_is_answered(linked: Linked) -> None:
+def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked: Linked) -> None:
     for size, fits in ((200_000, False), (10, True)):
         thread = linked.answer_once(ok=True, result={"rows": "x" * size})
         if fits:
@@ -60,7 +60,7 @@ def test_an_answer_that_is_too_long_is_told_as_such_and_the_next_question_is_ans
         thread.join()
 
 
-def test_a_question_that_is_too_long_never_reaches_the_replicator_which_would_end(linked: Linked) -> None:
+def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: Linked) -> None:
     with pytest.raises(RequestRefused, match="too large"):
         linked.link.ask("make", request="x" * 200_000)
     thread = linked.answer_once(ok=True, result={"made": True})
@@ -68,7 +68,7 @@ def test_a_question_that_is_too_long_never_reaches_the_replicator_which_would_en
     thread.join()
 
 
-def test_a_socket_that_is_of_no_use_any_more_has_the_replicator_started_again(linked: Linked) -> None:
+def test_a_broken_worker_socket_restarts_the_worker(linked: Linked) -> None:
     def flood() -> None:
         linked.line.read()
         with suppress(OSError):  # nobody takes all of it
@@ -83,7 +83,7 @@ def test_a_socket_that_is_of_no_use_any_more_has_the_replicator_started_again(li
     thread.join(5)
 
 
-def test_an_agent_that_ends_with_answers_unread_has_gone_all_the_same() -> None:
+def test_a_worker_notices_an_agent_that_exits_with_unread_replies() -> None:
     """The kernel then says that the connection was reset, and not that it has ended."""
     ours, theirs = socket.socketpair()
     line = AgentSocket(theirs.detach())
