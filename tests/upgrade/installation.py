@@ -51,21 +51,22 @@ class Installation:
         (released / "sample_app/lab/__init__.py").write_text("")
         compileall.compile_dir(released, quiet=1)
         shutil.copytree(released, self._directory)
-        self._register(released)
+        write_entry_points(released, self._directory)
 
     def install(self, source: Path) -> None:
         """Replace the package's files while processes are running, as pip does."""
         compileall.compile_dir(source / PACKAGE, quiet=1)
         shutil.rmtree(self._directory / PACKAGE)
         shutil.copytree(source / PACKAGE, self._directory / PACKAGE)
-        self._register(source)
+        write_entry_points(source, self._directory)
 
-    def _register(self, source: Path) -> None:
-        """Write this version's entry points: those of the environment may name modules that it lacks."""
-        setup = configparser.ConfigParser()
-        setup.read(source / "setup.cfg")
-        info = self._directory / f"{PACKAGE}-0.dist-info"
-        info.mkdir(exist_ok=True)
-        (info / "METADATA").write_text(f"Name: {setup['metadata']['name']}\nVersion: 0\n")
-        groups = setup["options.entry_points"].items()
-        (info / "entry_points.txt").write_text("".join(f"[{group}]{lines}\n" for group, lines in groups))
+
+def write_entry_points(source: Path, directory: Path) -> None:
+    """Write a version's entry points: those of the environment may name modules that it lacks."""
+    setup = configparser.ConfigParser()
+    setup.read(source / "setup.cfg")
+    info = directory / f"{PACKAGE}-0.dist-info"
+    info.mkdir(exist_ok=True)
+    (info / "METADATA").write_text(f"Name: {setup['metadata']['name']}\nVersion: 0\n")
+    groups = setup["options.entry_points"].items()
+    (info / "entry_points.txt").write_text("".join(f"[{group}]{lines}\n" for group, lines in groups))

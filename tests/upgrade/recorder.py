@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from .installation import PACKAGE, REPOSITORY, releases
+from .installation import PACKAGE, REPOSITORY, releases, write_entry_points
 
 #: Longer messages are left out, bytes.
 MAX_MESSAGE_SIZE = 12_000
@@ -97,6 +97,7 @@ def record(version: str, tests: list[str]) -> None:
         records.chmod(0o1777)
         archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", releases()[version]])
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        write_entry_points(source, source)
         for channel, (module, owner) in ENDPOINTS[version].items():
             with (source / PACKAGE / module).open("a") as file:
                 file.write(WRITER.format(directory=records, owner=owner) + TAPS[channel] + "\n")
