@@ -92,7 +92,7 @@ def install(state: Path, content: bytes) -> Shown:
     if len(content) > MOST:
         raise CertificateRefused("This is too long for a certificate and its key.")
     try:
-        shown = _shown(content)
+        summary = _shown(content)
         with tempfile.NamedTemporaryFile(dir=state, prefix="https.", delete=False) as file:  # mode 0600
             file.write(content)
             file.flush()
@@ -107,7 +107,7 @@ def install(state: Path, content: bytes) -> Shown:
         raise CertificateRefused("There is no certificate in it: PEM is expected.") from None
     except ssl.SSLError:
         raise CertificateRefused("The key is missing, has a password, or belongs to another certificate.") from None
-    return shown
+    return summary
 
 
 def context(path: Path) -> ssl.SSLContext:
@@ -115,9 +115,9 @@ def context(path: Path) -> ssl.SSLContext:
 
     :raises ssl.SSLError: certificate and key do not belong together.
     """
-    found = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    found.load_cert_chain(path, password=lambda: "")
-    return found
+    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls_context.load_cert_chain(path, password=lambda: "")
+    return tls_context
 
 
 def shown(state: Path, name: str) -> Shown | None:
@@ -137,7 +137,7 @@ def _shown(content: bytes) -> Shown:
         ":".join(f"{byte:02X}" for byte in certificate.fingerprint(hashes.SHA256())),
         certificate.subject.rfc4514_string(),
         certificate.issuer.rfc4514_string(),
-        tuple(str(one.value) for one in names),
+        tuple(str(name.value) for name in names),
         certificate.not_valid_after_utc,
     )
 

@@ -30,10 +30,10 @@ def _addresses(gateway: Gateway) -> str:
     """Return a gateway's addresses on the links, for the other one's firewall."""
     kinds = {"sync0": "sync", "backup0": "backup", "lan0": "service"}
     return ",".join(
-        f"{kinds[port]}={one.partition('/')[0]}"
+        f"{kinds[port]}={address.partition('/')[0]}"
         for port, addresses in gateway.addresses.items()
         if port in kinds
-        for one in addresses
+        for address in addresses
     )
 
 
@@ -100,9 +100,9 @@ class Machines:
 
     def close(self) -> None:
         """End the guest, the internet and the network daemons."""
-        for one in (self.guest, self.internet):
-            if one is not None:
-                one.close()
+        for namespace in (self.guest, self.internet):
+            if namespace is not None:
+                namespace.close()
         for daemon in self._daemons.values():
             daemon.kill()
             daemon.wait()

@@ -84,10 +84,10 @@ def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
     if voucher is None:
         return "This code is not known. Check it, or ask at the reception."
     earlier = db.session.scalars(select(Login).filter_by(voucher=code)).all()
-    ends_at = min((one.started_at for one in earlier), default=now) + timedelta(hours=voucher.hours)
+    ends_at = min((login.started_at for login in earlier), default=now) + timedelta(hours=voucher.hours)
     if voucher.state == "expired" or ends_at <= now:
         return "This voucher has expired. The reception has a new one for you."
-    if len({one.mac for one in earlier if one.ends_at > now} - {mac}) >= voucher.devices:
+    if len({login.mac for login in earlier if login.ends_at > now} - {mac}) >= voucher.devices:
         return "This voucher is in use on all its devices. The reception has another one for you."
     replaced = (Login.mac == mac) | (Login.address == address)
     db.session.execute(update(Login).where(replaced, Login.ends_at > now).values(ends_at=now))

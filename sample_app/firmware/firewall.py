@@ -45,18 +45,18 @@ def peers_from(text: str) -> list[Peer]:
 
     :raises ValueError: one cannot be read.
     """
-    found = []
-    for one in text.replace(",", " ").split():
-        kind, _, address = one.rpartition("=")
+    peers = []
+    for item in text.replace(",", " ").split():
+        kind, _, address = item.rpartition("=")
         if kind not in ("", "sync", "backup", "service"):
             raise ValueError(f"{kind!r:.20} is no kind of link.")
-        found.append(Peer(ip_address(address), kind or None))  # type: ignore[arg-type]
-    return found
+        peers.append(Peer(ip_address(address), kind or None))  # type: ignore[arg-type]
+    return peers
 
 
 def cluster_rows(firmwares: Iterable[str], peers: Iterable[Peer], connections: bool) -> list[FirewallRule]:
     """Return the rules for the other gateway as rows."""
-    return [_row(one) for one in rules(services(firmwares, connections=connections), peers)]
+    return [_row(rule) for rule in rules(services(firmwares, connections=connections), peers)]
 
 
 def _row(rule: Rule) -> FirewallRule:
@@ -72,8 +72,8 @@ def _row(rule: Rule) -> FirewallRule:
 
 def missing(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> list[FirewallRule]:
     """Return what is not among the present rules yet."""
-    there = {(one.action, one.protocol, one.port, one.source) for one in present}
-    return [one for one in wanted if (one.action, one.protocol, one.port, one.source) not in there]
+    existing = {(rule.action, rule.protocol, rule.port, rule.source) for rule in present}
+    return [rule for rule in wanted if (rule.action, rule.protocol, rule.port, rule.source) not in existing]
 
 
 def as_stated(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
@@ -103,8 +103,8 @@ def too_open(row: FirewallRule) -> bool:
 
 def save(state: Path, rows: Iterable[FirewallRule]) -> None:
     """Write the rules for the daemon."""
-    found = [{"action": row.action, "protocol": row.protocol, "port": row.port, "source": row.source} for row in rows]
-    write_whole(state / FILE, {"rules": found})
+    saved = [{"action": row.action, "protocol": row.protocol, "port": row.port, "source": row.source} for row in rows]
+    write_whole(state / FILE, {"rules": saved})
 
 
 def packet_rules(data: Any) -> str:
@@ -113,10 +113,10 @@ def packet_rules(data: Any) -> str:
     :raises ValueError: it is not what :func:`save` writes.
     """
     try:
-        found = list(data["rules"])
-        if len(found) > MAX_RULES:
+        rules = list(data["rules"])
+        if len(rules) > MAX_RULES:
             raise ValueError("too many rules")
-        lines = [_line(rule) for rule in found]
+        lines = [_line(rule) for rule in rules]
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"{FILE} is damaged: {error!r:.80}") from None
     body = "\n".join(lines)
@@ -135,17 +135,17 @@ icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert, nd-router-advert }} acce
 
 
 def _line(rule: Mapping[str, Any]) -> str:
-    words = []
+    parts = []
     if rule["source"]:
         source = ip_network(str(rule["source"]))
-        words.append(f"{'ip' if source.version == 4 else 'ip6'} saddr {source}")
+        parts.append(f"{'ip' if source.version == 4 else 'ip6'} saddr {source}")
     if rule["protocol"] == "icmp":
-        words.append("meta l4proto { icmp, icmpv6 }")
+        parts.append("meta l4proto { icmp, icmpv6 }")
     elif rule["protocol"] in ("tcp", "udp") and 1 <= int(rule["port"]) <= 65535:
-        words.append(f"{rule['protocol']} dport {int(rule['port'])}")
+        parts.append(f"{rule['protocol']} dport {int(rule['port'])}")
     else:
         raise ValueError("a rule of an unknown kind")
-    return " ".join((*words, _VERDICTS[rule["action"]]))
+    return " ".join((*parts, _VERDICTS[rule["action"]]))
 
 
 def load_problem(result: Path) -> str | None:
@@ -176,10 +176,10 @@ class Enforcer:
             return False
         with os.fdopen(handle, "rb") as file:
             about = os.fstat(handle)
-            seen = (about.st_mtime_ns, about.st_ino)
-            if seen == self._seen:
+            stamp = (about.st_mtime_ns, about.st_ino)
+            if stamp == self._seen:
                 return False
-            self._seen = seen
+            self._seen = stamp
             text = file.read(MAX_FILE + 1)
         write_whole(self._result, {"error": self._load(text)})
         return True

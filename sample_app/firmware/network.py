@@ -103,12 +103,12 @@ class Result:
 def read_ports() -> list[Port]:
     """Return this machine's Ethernet ports, without loopback and without the agent's own macvlan ports."""
     try:
-        shown = subprocess.run(
+        listing = subprocess.run(
             ["ip", "-json", "-details", "address", "show"], capture_output=True, check=True, timeout=5
         ).stdout
     except (OSError, subprocess.SubprocessError):
         return []
-    return ports_from_ip(json.loads(shown or b"[]"))
+    return ports_from_ip(json.loads(listing or b"[]"))
 
 
 def ports_from_ip(links: list[dict[str, Any]]) -> list[Port]:
@@ -169,7 +169,7 @@ def check(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
     """
     if len(ports) > MAX_PORTS:
         raise NetworkSettingsError("", f"More than {MAX_PORTS} ports.")
-    seen: list[tuple[str, Interface]] = []
+    accepted: list[tuple[str, Interface]] = []
     checked: dict[str, tuple[str, ...]] = {}
     for port, texts in ports.items():
         if len(texts) > MAX_ADDRESSES:
@@ -180,9 +180,9 @@ def check(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
                 address = parse_address(text)
             except ValueError as error:
                 raise NetworkSettingsError(port, str(error)) from None
-            for other_port, other in seen:
+            for other_port, other in accepted:
                 _refuse_clash(port, address, other_port, other)
-            seen.append((port, address))
+            accepted.append((port, address))
             addresses.append(str(address))
         checked[port] = tuple(addresses)
     return checked
@@ -216,7 +216,7 @@ def load_settings(state: Path) -> Settings | None:
     return Settings(revision, check(ports))
 
 
-def load_stated(path: Path) -> Stated:
+def load_requested(path: Path) -> Stated:
     """Return what the cluster settings state; nothing where the agent has written nothing that can be read."""
     try:
         data = _load(path)

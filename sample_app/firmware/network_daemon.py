@@ -50,10 +50,10 @@ def plan(
 def _stamp(path: Path) -> tuple[int, int, int] | None:
     """Return what tells one version of a file from another; the time of writing comes first."""
     try:
-        found = os.stat(path, follow_symlinks=False)
+        stat = os.stat(path, follow_symlinks=False)
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_ino, found.st_size
+    return stat.st_mtime_ns, stat.st_ino, stat.st_size
 
 
 def _keep_secondaries(port: str) -> None:
@@ -83,10 +83,10 @@ class Daemon:
 
     def turn(self) -> bool:
         """Apply the settings if one of the two files has changed since the last turn; tell whether it had."""
-        seen = [_stamp(path) for path in (self.state / network.SETTINGS_FILE, self.stated)]
-        if seen == self._seen:
+        stamps = [_stamp(path) for path in (self.state / network.SETTINGS_FILE, self.stated)]
+        if stamps == self._seen:
             return False
-        self._seen = seen
+        self._seen = stamps
         try:
             settings = network.load_settings(self.state)
         except network.NetworkSettingsError as error:
@@ -102,9 +102,9 @@ class Daemon:
     def _ports(self, settings: network.Settings | None) -> dict[str, tuple[str, ...]] | None:
         """Return the addresses of all ports, of the two statements; None if there is none."""
         saved, written = self._seen
-        stated = network.load_stated(self.stated)
-        counts = written is not None and (stated.in_cluster or saved is None or written[0] > saved[0])
-        first = stated.ports if counts else {}
+        requested = network.load_requested(self.stated)
+        counts = written is not None and (requested.in_cluster or saved is None or written[0] > saved[0])
+        first = requested.ports if counts else {}
         if settings is None and not first:
             return None
         # Where nobody has saved network settings, each other port keeps what it has.

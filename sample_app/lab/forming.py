@@ -26,7 +26,7 @@ def form(
     addresses = [f"{lab.virtual_ip}/24"] + ([f"{lab.virtual_ip6}/64"] if ipv6 else [])
     wan = [f"{lab.wan_ip}/24@wan0,off-subnet"] if lab.wan and not lab.own_wan else []
     wanted = wan + [f"{address}@lan0{lab.virtual_ip_options}" for address in addresses]
-    virtual_ips = [part for one in wanted for part in ("--virtual-ip", one)]
+    virtual_ips = [part for address in wanted for part in ("--virtual-ip", address)]
     created = lab.a.cli("create", *virtual_ips, *ends(lab, lab.a), "--heartbeat-ms", str(heartbeat_ms), *options)
     if uplink:
         connect_uplink(lab, lab.a)
@@ -37,13 +37,13 @@ def form(
 def connect_uplink(lab: Lab, active: Gateway | None = None) -> None:
     """Give a cluster the WAN's address and the default route, unless it has them."""
     active = active or wait_for_roles(lab)
-    held = active.call("settings")
-    settings = held["settings"]
-    if not any(one["port"] == "wan0" for one in settings["virtual_ips"]):
+    current = active.call("settings")
+    settings = current["settings"]
+    if not any(virtual_ip["port"] == "wan0" for virtual_ip in settings["virtual_ips"]):
         settings["virtual_ips"].append({"address": f"{lab.wan_ip}/24", "port": "wan0", "off_subnet": True})
     if not any(route["destination"] == "0.0.0.0/0" for route in settings.get("routes", ())):
         settings["routes"] = [*settings.get("routes", ()), {"destination": "0.0.0.0/0", "via": lab.wan_router}]
-        active.call("propose", settings=settings, base_revision=held["revision"])
+        active.call("propose", settings=settings, base_revision=current["revision"])
 
 
 def join(lab: Lab, newcomer: Gateway, code: str) -> None:

@@ -180,14 +180,14 @@ class Gateway:
         :param trees: by name what is excluded beside what always is.
         """
         self.sshd = Sshd(self.namespace, self.directory)
-        stated = []
+        declared = []
         for name, exclude in trees.items():
             path = self.files / name
             path.mkdir(parents=True)
             os.chown(path, WEB_UID, GROUP)
             path.chmod(0o2775)
-            stated.append({"name": name, "path": str(path), "exclude": list(exclude)})
-        self.environment["HSMX_CLUSTER_FILES"] = json.dumps(stated)
+            declared.append({"name": name, "path": str(path), "exclude": list(exclude)})
+        self.environment["HSMX_CLUSTER_FILES"] = json.dumps(declared)
         self.environment["HSMX_CLUSTER_SSH_HOST_KEY"] = f"{self.sshd.key}.pub"
 
     def serve_https(self) -> None:
@@ -345,8 +345,8 @@ class Gateway:
 
     def holds(self, address: str) -> bool:
         """Return whether the kernel has an address (without prefix length)."""
-        found = json.loads(self.namespace.run("ip", "-j", "addr", "show"))
-        return any(info["local"] == address for port in found for info in port["addr_info"])
+        data = json.loads(self.namespace.run("ip", "-j", "addr", "show"))
+        return any(info["local"] == address for port in data for info in port["addr_info"])
 
     def _agent_answers(self) -> bool:
         return self.agent is None or self.role() != "unreachable"

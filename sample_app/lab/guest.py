@@ -95,27 +95,30 @@ class Guest:
 
     def records(self) -> list[Record]:
         """Return what the RADIUS server knows of it."""
-        return [one for one in self._internet.records if one.user == self.voucher]
+        return [record for record in self._internet.records if record.user == self.voucher]
 
     def wait_until_served(self) -> None:
         """Wait for a page that is asked for from now on, and for the next accounting record."""
         answers = self.pages + self.logins_lost
         now = time.monotonic()
         until(lambda: self.pages + self.logins_lost > answers + 1, "the guest gets no pages")
-        until(lambda: any(one.at > now and one.status != "start" for one in self.records()), "accounting has stopped")
+        until(
+            lambda: any(record.at > now and record.status != "start" for record in self.records()),
+            "accounting has stopped",
+        )
 
     def accounted_once(self) -> bool:
         """Tell whether the server knows one session of one NAS, whose totals only grow, and no faster than time."""
         # RADIUS repeats a Start that was not confirmed. One that comes later would begin the session anew.
         records = self.records()
-        updates = list(itertools.dropwhile(lambda one: one.status == "start", records))
+        updates = list(itertools.dropwhile(lambda record: record.status == "start", records))
         return (
-            len({(one.nas, one.session) for one in records}) == 1
+            len({(record.nas, record.session) for record in records}) == 1
             and records[0].status == "start"
-            and all(one.status == "interim" and one.seconds <= one.at - self.login_at for one in updates)
+            and all(update.status == "interim" and update.seconds <= update.at - self.login_at for update in updates)
             and all(
-                one.seconds <= then.seconds and one.received_bytes <= then.received_bytes
-                for one, then in itertools.pairwise(updates)
+                update.seconds <= then.seconds and update.received_bytes <= then.received_bytes
+                for update, then in itertools.pairwise(updates)
             )
         )
 

@@ -93,22 +93,24 @@ class Internet:
 
     def _account(self, request: bytes, sender: str) -> bytes:
         body = request[20:]
-        told = {}
+        attributes = {}
         if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
             return b""
         while body:
-            told[body[0]] = body[2 : body[1]]
+            attributes[body[0]] = body[2 : body[1]]
             body = body[body[1] :]
-        status = {number: word for word, number in radius.STATUS.items()}[told[radius.STATUS_TYPE][-1]]
+        status = {number: word for word, number in radius.STATUS.items()}[attributes[radius.STATUS_TYPE][-1]]
         self.records.append(
             Record(
                 time.monotonic(),
-                (sender, told[radius.NAS_IDENTIFIER].decode()),
-                told[radius.USER_NAME].decode(),
-                told[radius.SESSION_ID].decode(),
+                (sender, attributes[radius.NAS_IDENTIFIER].decode()),
+                attributes[radius.USER_NAME].decode(),
+                attributes[radius.SESSION_ID].decode(),
                 status,
-                int.from_bytes(told.get(radius.SESSION_TIME, b"")),
-                int.from_bytes(told.get(radius.OUTPUT_GIGAWORDS, b"") + told.get(radius.OUTPUT_OCTETS, b"")),
+                int.from_bytes(attributes.get(radius.SESSION_TIME, b"")),
+                int.from_bytes(
+                    attributes.get(radius.OUTPUT_GIGAWORDS, b"") + attributes.get(radius.OUTPUT_OCTETS, b"")
+                ),
             )
         )
         return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

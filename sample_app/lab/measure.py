@@ -63,7 +63,9 @@ def longest_gap_ms(times: Sequence[float], at: float, until: float) -> float:
 def overlap_ms(first: Sequence[Interval], second: Sequence[Interval]) -> float:
     """Return how long an interval of the first and one of the second were under way at once, ms."""
     return 1000 * sum(
-        max(0.0, min(one.end, other.end) - max(one.start, other.start)) for one in first for other in second
+        max(0.0, min(interval.end, other.end) - max(interval.start, other.start))
+        for interval in first
+        for other in second
     )
 
 
@@ -118,9 +120,9 @@ class Watcher:
 
     def take(self) -> list[Any]:
         """Return the same, and forget it: for one who watches for hours."""
-        found = self.records()
+        records = self.records()
         del self._records[1:]
-        return found
+        return records
 
     def _read(self) -> list[Any]:
         *lines, self._rest = (self._rest + self._file.read()).split("\n")
@@ -155,9 +157,9 @@ class Pinger(Watcher):
         """
         deadline = time.monotonic() + timeout_s
         while True:
-            found = [reply.answered for reply in self.replies()[-2000:] if reply.sent > after]
-            if found:
-                return found[0]
+            reply_times = [reply.answered for reply in self.replies()[-2000:] if reply.sent > after]
+            if reply_times:
+                return reply_times[0]
             if time.monotonic() > deadline:
                 raise LabError(f"no answer from {self._arguments[2]} for {timeout_s:.0f} s")
             time.sleep(0.05)
@@ -205,15 +207,15 @@ class Sweeper(Watcher):
         """
         deadline = time.monotonic() + timeout_s
         while True:
-            found = {
+            reply_times = {
                 which
                 for _number, which, sent, _answered in self.records()[-200 * len(self.addresses) :]
                 if sent > after
             }
-            if len(found) == len(self.addresses):
+            if len(reply_times) == len(self.addresses):
                 return
             if time.monotonic() > deadline:
-                lacking = [one for which, one in enumerate(self.addresses) if which not in found]
+                lacking = [address for which, address in enumerate(self.addresses) if which not in reply_times]
                 raise LabError(f"no answer from {', '.join(lacking[:5])} for {timeout_s:.0f} s")
             time.sleep(0.05)
 
@@ -241,12 +243,12 @@ class AddressWatch(Watcher):
     def overlap_ms(self, first: Namespace, second: Namespace, address: str, since: float = 0.0) -> float:
         """Return how long two kernels held the address at once after ``since``, ms."""
         after = [Interval(since, time.monotonic())]
-        one, other = (_intersection(self.held(each, address), after) for each in (first, second))
-        return overlap_ms(one, other)
+        first_held, other = (_intersection(self.held(each, address), after) for each in (first, second))
+        return overlap_ms(first_held, other)
 
     def moves(self, address: str, since: float, *namespaces: Namespace) -> int:
         """Return how often one of the kernels got the address after ``since``."""
-        return sum(held.start > since for each in namespaces for held in self.held(each, address))
+        return sum(interval.start > since for each in namespaces for interval in self.held(each, address))
 
 
 class ArpWatch(Watcher):
@@ -276,5 +278,9 @@ def neighbour(client: Namespace, address: str, port: str = "lan0") -> str:
 
 
 def _intersection(intervals: Sequence[Interval], others: Sequence[Interval]) -> list[Interval]:
-    both = [Interval(max(one.start, other.start), min(one.end, other.end)) for one in intervals for other in others]
+    both = [
+        Interval(max(interval.start, other.start), min(interval.end, other.end))
+        for interval in intervals
+        for other in others
+    ]
     return [each for each in both if each.start < each.end]

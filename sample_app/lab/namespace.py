@@ -106,13 +106,13 @@ class Namespace:
 
     def processes(self) -> dict[int, str]:
         """Return the command lines of the processes that live inside, by process id."""
-        found = {}
+        commands = {}
         for pid in self.pids():
             with contextlib.suppress(OSError):
                 line = Path("/proc", str(pid), "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
                 if line:  # one that has ended has none
-                    found[pid] = line.strip()
-        return found
+                    commands[pid] = line.strip()
+        return commands
 
     def kill_all(self, within_s: float = 5) -> None:
         """SIGKILL every process inside, and those which they start meanwhile."""

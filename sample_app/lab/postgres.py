@@ -54,8 +54,10 @@ def binaries() -> Path | None:
     """
     if wanted := os.environ.get("HSMX_LAB_POSTGRES"):
         return Path(wanted)
-    found = (path for path in _DEBIAN.glob("*/bin") if (path / "postgres").exists() and path.parent.name.isdecimal())
-    newest = max(found, key=lambda path: int(path.parent.name), default=None)
+    directories = (
+        path for path in _DEBIAN.glob("*/bin") if (path / "postgres").exists() and path.parent.name.isdecimal()
+    )
+    newest = max(directories, key=lambda path: int(path.parent.name), default=None)
     return newest if newest is not None and int(newest.parent.name) >= MIN_VERSION else None
 
 
@@ -326,10 +328,10 @@ def _family(first: int) -> list[int]:
                 # The name in brackets may hold anything, also brackets; the parent is the second field after it.
                 parent = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()[1]
                 children.setdefault(int(parent), []).append(int(entry.name))
-    found = [first]
-    for pid in found:
-        found += children.get(pid, [])
-    return found
+    family = [first]
+    for pid in family:
+        family += children.get(pid, [])
+    return family
 
 
 def _signal(pid: int, number: signal.Signals) -> None:

@@ -182,12 +182,12 @@ class Wire:
 
 
 def tags(payload: bytes) -> dict[int, bytes]:
-    found = {}
+    values = {}
     while len(payload) >= 4:
         kind, length = struct.unpack_from("!HH", payload)
-        found[kind] = payload[4 : 4 + length]
+        values[kind] = payload[4 : 4 + length]
         payload = payload[4 + length :]
-    return found
+    return values
 
 
 def tag(kind: int, value: bytes) -> bytes:
@@ -201,11 +201,11 @@ def discover(wire: Wire, chosen: dict[str, str]) -> tuple[bytes, int]:
     wait_s = float(chosen.get("pppoe-padi-timeout", 5))
     for attempt in range(int(chosen.get("pppoe-padi-attempts", 3))):
         wire.send(b"\xff" * 6, PADI, 0, service + unique)
-        for mac, told in _answers(wire, PADO, wait_s * 2**attempt):
-            name = told.get(AC_NAME, b"").decode(errors="replace")
-            if told.get(HOST_UNIQ) != unique[4:] or chosen.get("rp_pppoe_ac", name) != name:
+        for mac, offer in _answers(wire, PADO, wait_s * 2**attempt):
+            name = offer.get(AC_NAME, b"").decode(errors="replace")
+            if offer.get(HOST_UNIQ) != unique[4:] or chosen.get("rp_pppoe_ac", name) != name:
                 continue
-            back = b"".join(tag(kind, told[kind]) for kind in (AC_COOKIE, RELAY_ID) if kind in told)
+            back = b"".join(tag(kind, offer[kind]) for kind in (AC_COOKIE, RELAY_ID) if kind in offer)
             wire.send(mac, PADR, 0, service + unique + back)
             for sender, answer in _answers(wire, PADS, wait_s):
                 if sender == mac and answer.get(HOST_UNIQ) == unique[4:]:
@@ -459,9 +459,9 @@ def main(arguments: list[str]) -> int:
         chosen = options(arguments)
         serves = None
         if "pty" in chosen:
-            told = chosen["pty"].split()
-            which, _colon, mac = told[told.index("-e") + 1].partition(":")
-            chosen["nic"] = told[told.index("-I") + 1]
+            pty_arguments = chosen["pty"].split()
+            which, _colon, mac = pty_arguments[pty_arguments.index("-e") + 1].partition(":")
+            chosen["nic"] = pty_arguments[pty_arguments.index("-I") + 1]
             session = int(which)
             peer = bytes(int(part, 16) for part in mac.split(":"))
             local, _colon, remote = chosen["addresses"].partition(":")

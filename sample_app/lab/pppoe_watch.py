@@ -71,11 +71,11 @@ class PPPoEWatch:
 
     def overlaps(self) -> list[tuple[Engagement, Engagement]]:
         """Return the pairs of engagements of different gateways that were under way at the same time."""
-        found = list(self.engagements)
+        engagements = list(self.engagements)
         return [
-            (one, other)
-            for one, other in itertools.combinations(found, 2)
-            if one.mac != other.mac and one.began <= other.last and other.began <= one.last
+            (engagement, other)
+            for engagement, other in itertools.combinations(engagements, 2)
+            if engagement.mac != other.mac and engagement.began <= other.last and other.began <= engagement.last
         ]
 
     def _run(self) -> None:
@@ -92,8 +92,11 @@ class PPPoEWatch:
         sender = frame[6:12].hex(":")
         code = frame[15]
         mac = to if sender == self._provider else sender
-        running = next((one for one in reversed(self.engagements) if one.mac == mac and not one.ended), None)
-        if kind == _SESSION and sender == mac and all(one.mac != mac for one in self.engagements):
+        running = next(
+            (engagement for engagement in reversed(self.engagements) if engagement.mac == mac and not engagement.ended),
+            None,
+        )
+        if kind == _SESSION and sender == mac and all(engagement.mac != mac for engagement in self.engagements):
             self.engagements.append(Engagement(mac, at, at, at))  # it was up before we looked
         elif kind == _DISCOVERY and code == _PADI:
             if running is None or running.session_at is not None:

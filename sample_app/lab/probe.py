@@ -151,12 +151,12 @@ class Addresses:
         # two reads would look as if both had it.
         now = round(time.monotonic(), 6)
         records: list[list[Any]] = []
-        while found := [
+        while complete := [
             [name, now, event.present, event.address]
             for name, source in self._sources.items()
             for event in source.read()
         ]:
-            records += found
+            records += complete
         return records
 
 

@@ -151,7 +151,7 @@ def _get(address: str, path: str, cookie: str, form: str | None = None) -> tuple
 
 
 def _token(page: str) -> str:
-    found = re.search(r'name="csrf_token"[^>]*value="([^"]+)"', page)
-    if found is None:
+    match = re.search(r'name="csrf_token"[^>]*value="([^"]+)"', page)
+    if match is None:
         raise LabError("the firmware's page has no form")
-    return found[1]
+    return match[1]

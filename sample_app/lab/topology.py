@@ -125,13 +125,13 @@ class Lab:
         ports |= {port: (*ports[port], *addresses) for port, addresses in (more or {}).items()}
         self.a, self.b = (
             Gateway(
-                side,
-                Namespace(f"{self.name}-{side}"),
-                self.directory / side,
+                letter,
+                Namespace(f"{self.name}-{letter}"),
+                self.directory / letter,
                 app,
                 {port: tuple(each.format(number) for each in addresses) for port, addresses in ports.items()},
             )
-            for side, number in (("a", 1), ("b", 2))
+            for letter, number in (("a", 1), ("b", 2))
         )
         self.gateways = (self.a, self.b)
         self._undo = contextlib.ExitStack()

@@ -240,7 +240,7 @@ class Bench:
             "pages": guest.pages,
             "errors": guest.errors,
             "logins_lost": guest.logins_lost,
-            "sessions": len({one.session for one in records}),
+            "sessions": len({record.session for record in records}),
             "seconds": records[-1].seconds if records else 0,
         }
 
@@ -272,11 +272,11 @@ class Bench:
     def _entries(self) -> list[Entry]:
         with self._log_lock:
             own = [entry for entry in self._log if entry.outage]
-            told = [entry.outage for entry in own]
+            outages = [entry.outage for entry in own]
             entries = list(self._log)
         for silence in self.client.silences(time.monotonic() - 600):
             # A silence that followed an action is told there.
-            if not any(each and each.at - 0.5 <= silence.at <= (each.until or each.at + BLAME_S) for each in told):
+            if not any(each and each.at - 0.5 <= silence.at <= (each.until or each.at + BLAME_S) for each in outages):
                 entries.append(Entry(silence.at, "The client had no answer", "silence", silence))
         return sorted(entries, key=lambda entry: -entry.at)[:14]
 

@@ -136,8 +136,8 @@ class LiveClient:
 
     def _address(self, record: list[Any]) -> None:
         name, _at, present, address = record
-        held = self._held[name]
-        (held.add if present else held.discard)(address)
+        intervals = self._held[name]
+        (intervals.add if present else intervals.discard)(address)
 
     def _follow(self, take: Any, *arguments: str) -> tuple[subprocess.Popen[bytes], threading.Thread]:
         process = subprocess.Popen(

@@ -47,20 +47,20 @@ def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
 
     @app.get("/state.json")
     def state() -> ResponseReturnValue:
-        found: dict[str, Any] = bench.snapshot()
-        return found
+        snapshot: dict[str, Any] = bench.snapshot()
+        return snapshot
 
     @app.post("/act")
     def act() -> ResponseReturnValue:
-        asked = request.get_json(silent=True)
-        if not isinstance(asked, dict) or not all(isinstance(value, str) for value in asked.values()):
+        body = request.get_json(silent=True)
+        if not isinstance(body, dict) or not all(isinstance(value, str) for value in body.values()):
             abort(400)
         try:
-            bench.act(asked.get("action", ""), asked.get("gateway", ""), asked.get("cable", ""))
+            bench.act(body.get("action", ""), body.get("gateway", ""), body.get("cable", ""))
         except Refused as error:
             return {"refused": str(error)}, 409
-        found: dict[str, Any] = bench.snapshot()
-        return found
+        snapshot: dict[str, Any] = bench.snapshot()
+        return snapshot
 
     return app
 

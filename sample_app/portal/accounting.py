@@ -44,7 +44,7 @@ def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
 
 
 def _attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
-    told = {
+    attributes = {
         radius.STATUS_TYPE: radius.STATUS[status],
         radius.SESSION_ID: login.session,
         radius.USER_NAME: login.voucher,
@@ -53,10 +53,10 @@ def _attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
         radius.FRAMED_IP_ADDRESS: int(IPv4Address(login.address)),
     }
     if status != "start":
-        told[radius.SESSION_TIME] = login.seconds
-        told[radius.INPUT_GIGAWORDS], told[radius.INPUT_OCTETS] = divmod(login.sent_bytes, 2**32)
-        told[radius.OUTPUT_GIGAWORDS], told[radius.OUTPUT_OCTETS] = divmod(login.received_bytes, 2**32)
-    return told
+        attributes[radius.SESSION_TIME] = login.seconds
+        attributes[radius.INPUT_GIGAWORDS], attributes[radius.INPUT_OCTETS] = divmod(login.sent_bytes, 2**32)
+        attributes[radius.OUTPUT_GIGAWORDS], attributes[radius.OUTPUT_OCTETS] = divmod(login.received_bytes, 2**32)
+    return attributes
 
 
 def main() -> None:

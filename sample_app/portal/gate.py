@@ -57,7 +57,7 @@ class Gate:
 
     def _load(self, rows: set[tuple[Any, ...]]) -> None:
         permits = [kernel.Permit(*row) for *row, valid in rows if valid]
-        kernel.load(self._port, [one for one in permits if one.is_plain()])
+        kernel.load(self._port, [permit for permit in permits if permit.is_plain()])
         self._rows = rows
         self._listing = ""
 

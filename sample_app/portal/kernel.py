@@ -37,8 +37,8 @@ def load(port: str, permits: Collection[Permit]) -> None:
         [] if "htb 1:" in _run("tc", "qdisc", "show", "dev", port) else [f"qdisc replace dev {port} root handle 1: htb"]
     )
     queues += [
-        f"class replace dev {port} parent 1: classid {one.queue} htb rate {one.kbit}kbit quantum 1514"
-        for one in permits
+        f"class replace dev {port} parent 1: classid {permit.queue} htb rate {permit.kbit}kbit quantum 1514"
+        for permit in permits
     ]
     _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
     _run("nft", "-f", "-", stdin=_rules(port, permits))
@@ -73,14 +73,14 @@ table {TABLE} {{
 }}"""
         + "".join(
             f"""
-add element {TABLE} permitted {{ {one.mac} . {one.address} }}
-add counter {TABLE} sent_{one.session}
-add counter {TABLE} received_{one.session}
-add rule {TABLE} limits ip saddr {one.address} limit rate over {one.kbit * 125} bytes/second drop
-add rule {TABLE} limits ip saddr {one.address} counter name sent_{one.session}
-add rule {TABLE} limits ip daddr {one.address} counter name received_{one.session} meta priority set {one.queue}
+add element {TABLE} permitted {{ {permit.mac} . {permit.address} }}
+add counter {TABLE} sent_{permit.session}
+add counter {TABLE} received_{permit.session}
+add rule {TABLE} limits ip saddr {permit.address} limit rate over {permit.kbit * 125} bytes/second drop
+add rule {TABLE} limits ip saddr {permit.address} counter name sent_{permit.session}
+add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} meta priority set {permit.queue}
 """
-            for one in permits
+            for permit in permits
         )
         + "\n"
     )
@@ -106,8 +106,8 @@ def drop_counters(but_of: Collection[str]) -> None:
 
 
 def _counters(verb: str) -> dict[str, int]:
-    found = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
-    return {one["counter"]["name"]: one["counter"]["bytes"] for one in found if "counter" in one}
+    listing = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
+    return {item["counter"]["name"]: item["counter"]["bytes"] for item in listing if "counter" in item}
 
 
 def _run(*argv: str, stdin: str = "") -> str:

@@ -36,7 +36,9 @@ def report(server: str, secret: str, attributes: Mapping[int, int | str]) -> Non
 
     :raises OSError: the server has not confirmed it.
     """
-    values = {kind: one.to_bytes(4) if isinstance(one, int) else one.encode() for kind, one in attributes.items()}
+    values = {
+        kind: value.to_bytes(4) if isinstance(value, int) else value.encode() for kind, value in attributes.items()
+    }
     body = b"".join(bytes((kind, 2 + len(value))) + value for kind, value in values.items())
     request = packet(REQUEST, secrets.randbelow(256), bytes(16), body, secret)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:

@@ -61,7 +61,7 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     for gateway in lab.gateways:
         lab.faults.power_on(gateway, start=False)
     namespaces = [gateway.namespace for gateway in lab.gateways]
-    with AddressWatch(*namespaces) as held, Pinger(lab.client, lab.virtual_ip) as pinger:
+    with AddressWatch(*namespaces) as watch, Pinger(lab.client, lab.virtual_ip) as pinger:
         at = time.monotonic()
         with _starting(lab.gateways):
             answered = _answered(pinger, at)
@@ -69,14 +69,14 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
         while sorted(roles(lab).values()) != ["active", "passive"] and time.monotonic() < deadline:
             time.sleep(0.1)
         time.sleep(WATCHED_S)
-        found = roles(lab)
+        current_roles = roles(lab)
         a, b = namespaces
-        two_ms = max(held.overlap_ms(a, b, address, at) for address in (lab.virtual_ip, lab.virtual_ip6))
-        moves = held.moves(lab.virtual_ip, at, *namespaces)
+        two_ms = max(watch.overlap_ms(a, b, address, at) for address in (lab.virtual_ip, lab.virtual_ip6))
+        moves = watch.moves(lab.virtual_ip, at, *namespaces)
     wrong = [] if answered < at + WITHIN_S else ["nobody answered"]
     wrong += [f"two gateways held an address for {two_ms:.1f} ms"] if two_ms else []
     wrong += [f"the address came to a gateway {moves} times"] if moves != 1 else []
-    wrong += [f"roles are {found}"] if sorted(found.values()) != ["active", "passive"] else []
+    wrong += [f"roles are {current_roles}"] if sorted(current_roles.values()) != ["active", "passive"] else []
     figures = {
         "booting_together": float(bool(wrong)),
         "booting_together_s": answered - at,

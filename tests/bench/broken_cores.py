@@ -16,8 +16,10 @@ def measure(results: Results) -> None:
     results.values.update(
         {
             "broken_cores": [len(verdicts)],
-            "broken_cores_caught": [sum(one.caught for one in verdicts)],
-            "broken_cores_caught_after": [one.runs for one in verdicts if one.judge == "seed"],
+            "broken_cores_caught": [sum(verdict.caught for verdict in verdicts)],
+            "broken_cores_caught_after": [verdict.runs for verdict in verdicts if verdict.judge == "seed"],
         }
     )
-    results.failures += [f"broken_cores_caught: {one.name}: {one.idea}" for one in verdicts if not one.caught]
+    results.failures += [
+        f"broken_cores_caught: {verdict.name}: {verdict.idea}" for verdict in verdicts if not verdict.caught
+    ]

@@ -77,7 +77,7 @@ def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
         if not record.of(FAULT):
             add({"lost_acknowledged": verdict.lost})
             return
-        cost = {f"{time}_{verdict.case}": float(getattr(verdict, found)) for time, found in TIMES.items()}
+        cost = {f"{time}_{verdict.case}": float(getattr(verdict, measure_time)) for time, measure_time in TIMES.items()}
         add(
             {
                 "faults": verdict.faults,
@@ -104,15 +104,15 @@ def beside_bounds(results: Results, arbiter: ArbiterUse = ArbiterUse.NONE) -> st
     lines = [f"{'fault':<34}{'episodes':>9}{''.join(heads)}"]
     of_stalls = {name: kind for kind, name in AFTER_STALL.items()}
     for case in _cases(arbiter):
-        found = [results.values.get(f"{PREFIXES[arbiter]}{time}_{case}", ()) for time in TIMES]
-        if any(found):
+        figures = [results.values.get(f"{PREFIXES[arbiter]}{time}_{case}", ()) for time in TIMES]
+        if any(figures):
             kinds = SEVERAL.get(case, [of_stalls.get(case, case)])
             allowed = bound(kinds, stalled=case in of_stalls, arbiter=arbiter)
             lines.append(
-                f"{PREFIXES[arbiter] + case:<34}{len(found[0]):>9}"
+                f"{PREFIXES[arbiter] + case:<34}{len(figures[0]):>9}"
                 + "".join(
                     f"{max(values, default=0):>16.0f}{getattr(allowed, name):>8.0f}"
-                    for values, name in zip(found, TIMES.values(), strict=True)
+                    for values, name in zip(figures, TIMES.values(), strict=True)
                 )
             )
     return "\n".join(lines)

@@ -43,30 +43,30 @@ def pair_with_wan(conntrack: str = "on", **environment: str) -> Iterator[Lab]:
             gateway.environment |= {"HSMX_CLUSTER_CONNTRACK": conntrack, **environment}
         lab.start()
         form(lab, ipv6=False)
-        held = lab.a.call("settings")
+        current = lab.a.call("settings")
         way_out = [{"destination": "0.0.0.0/0", "via": lab.wan_router}]
-        lab.a.call("propose", settings={**held["settings"], "routes": way_out}, base_revision=held["revision"])
+        lab.a.call("propose", settings={**current["settings"], "routes": way_out}, base_revision=current["revision"])
         while "default" not in lab.a.namespace.run("ip", "route"):
             time.sleep(0.05)
         yield lab
 
 
-def shown_of(gateway: Gateway, participant: str) -> dict[str, Any]:
+def service_status(gateway: Gateway, participant: str) -> dict[str, Any]:
     """Return what a gateway shows of something that follows its role; empty while that is not known."""
     services = gateway.call("status")["services"] or {}
     return dict(services.get(participant, {}))
 
 
-def connections_told(lab: Lab, timeout_s: float = 30) -> Gateway:
+def conntrack_is_synchronised(lab: Lab, timeout_s: float = 30) -> Gateway:
     """Wait until the passive gateway knows of the active one's connections as they are; return the active."""
     deadline = time.monotonic() + timeout_s
     while True:
         active = wait_for_roles(lab, timeout_s=timeout_s)
-        shown = [shown_of(gateway, "conntrack") for gateway in (active, lab.other(active))]
-        if all(each and each["state"] == "running" and each["entries"] for each in shown):
+        statuses = [service_status(gateway, "conntrack") for gateway in (active, lab.other(active))]
+        if all(each and each["state"] == "running" and each["entries"] for each in statuses):
             return active
         if time.monotonic() > deadline:
-            raise LabError(f"connection tracking is not under way: {shown}")
+            raise LabError(f"connection tracking is not under way: {statuses}")
         time.sleep(0.1)
 
 
@@ -94,7 +94,7 @@ def move(lab: Lab, active: Gateway, how: str) -> tuple[bool, float]:
 def _ready(conntrack: bool) -> Iterator[Run]:
     with pair_with_wan("on" if conntrack else "off") as lab:
         suffix = "" if conntrack else "_without"
-        ready = connections_told if conntrack else wait_for_roles
+        ready = conntrack_is_synchronised if conntrack else wait_for_roles
 
         def run() -> Figures:
             figures = {}
@@ -118,5 +118,5 @@ def measure(results: Results, cases: Sequence[str], runs: int) -> None:
                 while results.count(case) < runs:
                     figures = run()
                     results.add(figures)
-                    shown = ", ".join(f"{name} {value:.1f}" for name, value in figures.items())
-                    print(shown, file=sys.stderr, flush=True)
+                    summary = ", ".join(f"{name} {value:.1f}" for name, value in figures.items())
+                    print(summary, file=sys.stderr, flush=True)

@@ -32,19 +32,23 @@ def contents(connection: psycopg.Connection[tuple[Any, ...]], mirrored: bool = F
     :param mirrored: this gateway's own is the other one's other.
     """
     own, other = ("other", "own") if mirrored else ("own", "other")
-    found = {}
+    digests = {}
     for table, rows in _ROWS.items():
         query = f"""
             SELECT count(*), md5(coalesce(string_agg(md5(one::text), '' ORDER BY number), ''))
             FROM (SELECT row_number() OVER () AS number, one
                   FROM ({rows.format(own=own, other=other)}) AS one) AS numbered"""
         number, digest = connection.execute(query.encode()).fetchone() or (0, "")
-        found[table] = f"{number} rows, {digest}"
-    return found
+        digests[table] = f"{number} rows, {digest}"
+    return digests
 
 
 def differing(active: psycopg.Connection[tuple[Any, ...]], passive: psycopg.Connection[tuple[Any, ...]]) -> list[str]:
     """Return the shared tables that are not the same on both gateways, each with what is there."""
     here = contents(active)
-    there = contents(passive, mirrored=True)
-    return [f"{table}: {here[table]} and {there[table]}" for table in here if here[table] != there[table]]
+    passive_contents = contents(passive, mirrored=True)
+    return [
+        f"{table}: {here[table]} and {passive_contents[table]}"
+        for table in here
+        if here[table] != passive_contents[table]
+    ]

@@ -149,7 +149,7 @@ def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
                 (write_fence.arm if arm == "guarded" else _disarm)(active.connection, scope)
             rates[arm].append(_rate(arms[arm]))
             active.connection.execute("DELETE FROM hsmx_cluster.commit_check")  # as its agent does
-    middle = {arm: statistics.median(found) for arm, found in rates.items()}
+    middle = {arm: statistics.median(values) for arm, values in rates.items()}
     return {
         "sync_throughput_ratio": middle["guarded"] / middle["bare"],
         "sync_throughput_ratio_unguarded": middle["unguarded"] / middle["bare"],
@@ -163,10 +163,10 @@ def _disarm(connection: Connection, _scope: Scope) -> None:
 def _rate(server: PostgresServer) -> float:
     """Return transactions per second of four clients that update and insert."""
     printed = _pgbench(server, "-N", "-n", "-c", "4", "-T", f"{TURN_S:.0f}")
-    found = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
-    if found is None:
+    match = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
+    if match is None:
         raise LabError(f"pgbench: {printed}")
-    return float(found[1])
+    return float(match[1])
 
 
 def _pgbench(server: PostgresServer, *options: str) -> str:
@@ -239,8 +239,8 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
                     for run in contenders:
                         figures = run()
                         results.add(figures)
-                        shown = ", ".join(f"{case} {figure:.2f} {UNITS[case]}" for case, figure in figures.items())
-                        print(shown, file=sys.stderr, flush=True)
+                        summary = ", ".join(f"{case} {figure:.2f} {UNITS[case]}" for case, figure in figures.items())
+                        print(summary, file=sys.stderr, flush=True)
                     contenders.reverse()
         except (LabError, TimeoutError) as error:
             results.add_failure(wanted[0], str(error))

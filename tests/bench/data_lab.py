@@ -158,28 +158,28 @@ class Hotel:
 
         :raises LabError: they are not equal.
         """
-        found = active.call("verify")
+        comparison = active.call("verify")
         _wait(lambda: not active.call("verified")["under_way"], "verify does not end")
-        found = active.call("verified")
-        if found["error"] or not found["result"]["equal"]:
-            raise LabError(f"verify: {found['error']} {found['result']}")
+        comparison = active.call("verified")
+        if comparison["error"] or not comparison["result"]["equal"]:
+            raise LabError(f"verify: {comparison['error']} {comparison['result']}")
         passive = self.lab.other(active)
-        with server_of(active).connect() as here, server_of(passive).connect() as there:
+        with server_of(active).connect() as here, server_of(passive).connect() as peer_connection:
             different: list[str] = []
-            _wait(lambda: not (different := differing(here, there)), f"not equal: {different}")
+            _wait(lambda: not (different := differing(here, peer_connection)), f"not equal: {different}")
 
     def names(self, gateway: Gateway, first: int) -> set[str]:
         """Return what a run wrote and a gateway has."""
         with server_of(gateway).connect() as connection:
-            found = connection.execute(_NAMES, (f"b{str(first)[:-6]}______", f"h{first}-%"))
-            return {name for (name,) in found.fetchall()}
+            rows = connection.execute(_NAMES, (f"b{str(first)[:-6]}______", f"h{first}-%"))
+            return {name for (name,) in rows.fetchall()}
 
     def kept(self, gateway: Gateway) -> list[tuple[str, str, str]]:
         """Return table, operation and name of what came into a gateway's quarantine since this was asked last."""
         with server_of(gateway).connect() as connection:
-            found = connection.execute(_KEPT, (self._kept_upto[gateway.name],)).fetchall()
-        self._kept_upto[gateway.name] = found[-1][0] if found else self._kept_upto[gateway.name]
-        return [(table, operation, name) for _, table, operation, name in found]
+            rows = connection.execute(_KEPT, (self._kept_upto[gateway.name],)).fetchall()
+        self._kept_upto[gateway.name] = rows[-1][0] if rows else self._kept_upto[gateway.name]
+        return [(table, operation, name) for _, table, operation, name in rows]
 
     def _in_order(self, connection: Connection, active: Gateway) -> bool:
         if self.synchronous:
@@ -275,10 +275,10 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                 )
                 rejoin_ms = pair.power_on(active, survivor)
             pair.compare(survivor)
-            there = pair.names(survivor, writers.first)
+            survivor_names = pair.names(survivor, writers.first)
             kept = pair.kept(active)
             quarantined = {name for _, _, name in kept}
-            missing = clients.acknowledged() - there
+            missing = clients.acknowledged() - survivor_names
             # The power is cut a moment after `at`, so the former active gateway may still have accepted a sale.
             figures = {
                 "first_write": min(sale.answered for sale in clients.sales if sale.answered > at + CUT_S),
@@ -291,7 +291,7 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                     **{case: (when - at) * 1000 for case, when in figures.items()},
                     "rejoin": rejoin_ms,
                 }
-            extra = [row for row in kept if not _belongs(row, there, writers)]
+            extra = [row for row in kept if not _belongs(row, survivor_names, writers)]
             return {
                 "quarantine_missing": len(missing - quarantined),
                 "quarantine_extra": len(extra),
@@ -303,11 +303,11 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
         yield run
 
 
-def _belongs(kept: tuple[str, str, str], there: set[str], writers: Writers) -> bool:
+def _belongs(kept: tuple[str, str, str], present: set[str], writers: Writers) -> bool:
     """Return whether somebody has written what is in quarantine, and the survivor does not have it."""
     table, operation, name = kept
     tried = name.startswith("h") or (name[1:].isdecimal() and writers.tried(int(name[1:])))
-    return (table, operation) == ("public.voucher", "insert") and tried and name not in there
+    return (table, operation) == ("public.voucher", "insert") and tried and name not in present
 
 
 @contextlib.contextmanager
@@ -356,10 +356,10 @@ def _sync_cable_lost(install: Callable[[Lab], None] = lambda _: None) -> Iterato
 
 def _peer_addresses(connection: Connection) -> set[str]:
     """Return from where the other gateway's subscriptions get their changes."""
-    found = connection.execute(
+    rows = connection.execute(
         "SELECT host(client_addr) FROM pg_stat_replication WHERE application_name LIKE 'hsmx_cluster%'"
     )
-    return {address for (address,) in found.fetchall()}
+    return {address for (address,) in rows.fetchall()}
 
 
 def _stage(units: dict[str, str], ready: Callable[..., contextlib.AbstractContextManager[Run]]) -> Stage:

@@ -136,8 +136,8 @@ def _large_transaction(kind: str) -> Iterator[Run]:
                 pair.wait_until_in_order(active)
                 in_step_s = time.monotonic() - committed
             passive = pair.lab.other(active)
-            with server_of(active).connect() as here, server_of(passive).connect() as there:
-                wait_until(lambda: not differing(here, there))
+            with server_of(active).connect() as here, server_of(passive).connect() as peer_connection:
+                wait_until(lambda: not differing(here, peer_connection))
             if active.role() != "active" or clients.acknowledged() - pair.names(passive, clients.writers.first):
                 raise LabError("the role has moved, or a sale is missing")
             gaps = (later.answered - sale.answered for sale, later in itertools.pairwise(clients.sales))

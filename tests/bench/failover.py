@@ -245,8 +245,8 @@ class _Stage:
             return
         case = self._contender.case
         results.add({case(name): figure for name, figure in figures.items()})
-        shown = ", ".join(f"{case(name)} {figure:.1f} {scenario.units[name]}" for name, figure in figures.items())
-        print(shown, file=sys.stderr, flush=True)
+        summary = ", ".join(f"{case(name)} {figure:.1f} {scenario.units[name]}" for name, figure in figures.items())
+        print(summary, file=sys.stderr, flush=True)
 
     def close(self) -> None:
         self._stack.close()
@@ -289,10 +289,10 @@ def _outage_ms(pinger: Pinger, at: float, within_s: float) -> float:
 @contextlib.contextmanager
 def _watching_holders(pair: Pair) -> Iterator[Callable[[float], float]]:
     a, b = (gateway.namespace for gateway in pair.lab.gateways)
-    with AddressWatch(a, b) as held, ArpWatch(pair.lab.client, pair.addresses[0]) as answered:
+    with AddressWatch(a, b) as watch, ArpWatch(pair.lab.client, pair.addresses[0]) as answered:
 
         def two_holders_ms(since: float) -> float:
-            overlaps = [held.overlap_ms(a, b, address, since) for address in pair.addresses]
+            overlaps = [watch.overlap_ms(a, b, address, since) for address in pair.addresses]
             return max(*overlaps, answered.two_macs_ms(since))
 
         yield two_holders_ms
@@ -301,8 +301,8 @@ def _watching_holders(pair: Pair) -> Iterator[Callable[[float], float]]:
 @contextlib.contextmanager
 def _counting_moves(pair: Pair) -> Iterator[Callable[[float], float]]:
     namespaces = [gateway.namespace for gateway in pair.lab.gateways]
-    with AddressWatch(*namespaces) as held:
-        yield lambda since: held.moves(pair.addresses[0], since, *namespaces)
+    with AddressWatch(*namespaces) as watch:
+        yield lambda since: watch.moves(pair.addresses[0], since, *namespaces)
 
 
 def _agents(gateway: Gateway) -> list[Path]:

@@ -90,8 +90,8 @@ def _write(path: Path, size: int) -> bytes:
 
 def _alike(lab: Lab) -> None:
     def synchronised() -> bool:
-        told = [gateway.call("status")["files"]["trees"] for gateway in lab.gateways]
-        return all(one[0]["state"] == "synchronised" for one in told)
+        tree_lists = [gateway.call("status")["files"]["trees"] for gateway in lab.gateways]
+        return all(tree[0]["state"] == "synchronised" for tree in tree_lists)
 
     _wait(synchronised, "the files do not become the same")
 

@@ -51,17 +51,17 @@ def _run(results: Results, name: str) -> None:
         except subprocess.TimeoutExpired:  # an input that never ends is one of the findings
             process.kill()
             status = process.wait()
-    found: dict[str, Any] = json.loads(report.read_text()) if report.exists() else {}
-    if status != 0 or not found:
-        results.add({f"{name}_executions": found.get("executions", 0), f"{name}_crashes": 1})
+    result: dict[str, Any] = json.loads(report.read_text()) if report.exists() else {}
+    if status != 0 or not result:
+        results.add({f"{name}_executions": result.get("executions", 0), f"{name}_crashes": 1})
         results.add_failure(name, f"ended with status {status}: see {log}")
         return
-    for crash, kept in found["crashes"].items():
+    for crash, kept in result["crashes"].items():
         results.add_failure(f"{name}_crashes", f"{crash} ({kept})")
     results.add(
         {
-            f"{name}_executions": found["executions"],
-            f"{name}_crashes": len(found["crashes"]),
-            f"{name}_longest_ms": found["longest_ms"],
+            f"{name}_executions": result["executions"],
+            f"{name}_crashes": len(result["crashes"]),
+            f"{name}_longest_ms": result["longest_ms"],
         }
     )

@@ -60,8 +60,8 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
         late.surf()
         at = time.monotonic()
         lab.faults.power_off(active) if how == "poweroff" else active.call("failover")
-        for one in (guest, late):
-            one.wait_until_served()
+        for visitor in (guest, late):
+            visitor.wait_until_served()
         ping.wait_for_reply(now := time.monotonic())
         outage_ms = ping.outage_ms(at, within_s=now - at)
     download = max(guest.mbit(), late.mbit())

@@ -36,9 +36,9 @@ class WithAliases(Ours):
 
     def __init__(self, lab: Lab, heartbeat_ms: int) -> None:
         super().__init__(lab, heartbeat_ms)
-        held = lab.a.call("settings")
-        wanted = {**held["settings"], "aliases": [{"address": address, "port": port} for address, port in aliases()]}
-        lab.a.call("propose", settings=wanted, base_revision=held["revision"])
+        current = lab.a.call("settings")
+        wanted = {**current["settings"], "aliases": [{"address": address, "port": port} for address, port in aliases()]}
+        lab.a.call("propose", settings=wanted, base_revision=current["revision"])
 
     @staticmethod
     def case(name: str) -> str:

@@ -50,15 +50,15 @@ def measure(results: Results, cases: Sequence[str]) -> None:
                 results.add_failure("discoveries_at_once", str(error))
                 print(f"discoveries_at_once: FAILED: {error}", file=sys.stderr)
                 return
-            for one, other in watch.overlaps():
-                print(f"at once: {one} and {other}", file=sys.stderr)
+            for first, other in watch.overlaps():
+                print(f"at once: {first} and {other}", file=sys.stderr)
             results.add({"discoveries_at_once": len(watch.overlaps())})
 
 
 def _connect(lab: Lab) -> None:
-    held = lab.a.call("settings")
+    current = lab.a.call("settings")
     row = {"name": "fibre", "port": "lan1", "user": USER, "password": PASSWORD}
-    lab.a.call("propose", settings={**held["settings"], "pppoe": [row]}, base_revision=held["revision"])
+    lab.a.call("propose", settings={**current["settings"], "pppoe": [row]}, base_revision=current["revision"])
 
 
 def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:

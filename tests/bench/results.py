@@ -35,8 +35,8 @@ class Results:
         """
         path = REPOSITORY / ".work" / "bench" / f"{bench}-{source or describe_commit()}.jsonl"
         path.parent.mkdir(parents=True, exist_ok=True)
-        for one in path.parent.glob(f"{path.stem}*") if again else ():  # a bench may keep more beside it
-            one.unlink()
+        for stale in path.parent.glob(f"{path.stem}*") if again else ():  # a bench may keep more beside it
+            stale.unlink()
         results = cls(bench, units, path)
         if path.exists():
             for line in path.read_text().splitlines():

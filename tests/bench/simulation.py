@@ -44,16 +44,16 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
 
 def _hours(results: Results, cases: Sequence[str], runs: int, prefix: str, arbiter: str) -> None:
     state = results.path.with_name(f"{results.path.stem}-{prefix}seeds.jsonl")
-    found = summary(run_seeds(runs * 3600, SEED_MINUTES, 0, state, 0, arbiter))
-    longest = found["longest"]
+    totals = summary(run_seeds(runs * 3600, SEED_MINUTES, 0, state, 0, arbiter))
+    longest = totals["longest"]
     figures = {
-        **{name: float(found[name]) for name in ("hours", "seeds", "faults", "violations")},
+        **{name: float(totals[name]) for name in ("hours", "seeds", "faults", "violations")},
         "two_longest": longest["two"] * 1000,
         "two_parted_longest": longest["two_parted"] * 1000,
     }
     results.values.update({prefix + name: [value] for name, value in figures.items() if prefix + name in cases})
-    results.failures += found["shrinks"]
-    print(found["by_kind"], file=sys.stderr)
+    results.failures += totals["shrinks"]
+    print(totals["by_kind"], file=sys.stderr)
 
 
 def _false_failovers(seed: int) -> int:

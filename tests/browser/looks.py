@@ -60,10 +60,10 @@ _TWICE = """() => { const ids = [...document.querySelectorAll("[id]:not([type=hi
 def flaws(page: Any) -> dict[str, Any]:
     """Return what is wrong with the page as it is shown now; empty if nothing is."""
     page.wait_for_load_state("load")  # text can be there before the style sheet is
-    found = {
+    faults = {
         "faint text": page.evaluate(_FAINT),
         "controls without a name": page.evaluate(_NAMELESS),
         "wider than the window, pixels": page.evaluate(_WIDE),
         "ids used twice": page.evaluate(_TWICE),
     }
-    return {what: value for what, value in found.items() if value}
+    return {what: value for what, value in faults.items() if value}

@@ -103,14 +103,14 @@ def form(a: Any, b: Any) -> None:
         a.select_option(f"#{kind}-mine-port", port)
     a.click("summary:has-text('Advanced')")
     a.fill("#heartbeat_ms", "100")
-    for address, words in (
+    for address, expected in (
         ("10.0.0.0/24", "is the address of its network"),
         ("10.0.0.1/24", "Choose an unused address"),
         ("192.168.7.9/24", "allow an address outside"),
     ):
         a.fill("#vip0-address", address)
         a.click("button:text('Create the cluster')")
-        a.wait_for_selector(f'#vip0-address-messages:has-text("{words}")')
+        a.wait_for_selector(f'#vip0-address-messages:has-text("{expected}")')
         assert a.input_value("#vip0-address") == address
         kept = [a.input_value(f"#{kind}-mine-address") for kind in ENDS]
         assert kept == ["10.99.0.1/24", "10.98.0.1/24", "10.0.0.1/24"]
@@ -173,10 +173,10 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     a.keyboard.press("Enter")
     a.get_by_text("Filled in: lan0. Nothing is saved yet.").wait_for()
     assert a.input_value("#interfaces-0-other").split() == own
-    for typed, words in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
+    for typed, expected in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
         a.fill("#interfaces-0-other", "\n".join([*own, typed]))
         a.click("button:text-is('Save')")
-        a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{words}')")
+        a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{expected}')")
         assert a.input_value("#interfaces-0-other").split() == [*own, typed]
     a.fill("#interfaces-0-other", "\n".join([*own, "10.0.0.22/24"]))
     save(a)
@@ -211,7 +211,7 @@ def press_fail_over(a: Any, name: str) -> None:
         if "is active now" in done.or_(refused).first.inner_text():
             return
         why = a.inner_text("main")
-        assert any(words in why for words in TOO_BUSY), why
+        assert any(reason in why for reason in TOO_BUSY), why
         a.click("text=Back to the status")
         a.wait_for_selector(".hsmx-ready.hsmx-ok")
         if f"{name} is active" in a.inner_text("h1"):  # it has taken over late

@@ -55,13 +55,13 @@ def test_every_page_looks_right(browser: Any, firmware: str, view: str) -> None:
     complaints: list[str] = []
     page.on("console", lambda message: complaints.append(f"{page.url}: {message.text}"))
     page.on("pageerror", lambda error: complaints.append(f"{page.url}: {error}"))
-    found = {}
+    faults = {}
     for path in PAGES:
         page.goto(firmware + path)
         if wrong := flaws(page):
-            found[path] = wrong
+            faults[path] = wrong
     page.context.close()
-    assert not found
+    assert not faults
     assert not complaints
 
 

@@ -76,7 +76,7 @@ def test_networks_are_added_changed_removed_and_moved_in_the_browser(page: Any, 
     only_on(lab, lab.b, [*ALIASES[:2], GUESTS])
     wait_until(lambda: has_session(lab.b))
     assert not has_session(lab.a)
-    told_on_both(page, pair)
+    check_status_on_both(page, pair)
 
 
 def only_on(lab: Lab, active: Gateway, addresses: list[str]) -> None:
@@ -180,13 +180,13 @@ def fail_over(page: Any) -> None:
     page.get_by_text("Gateway B is active now.").wait_for()
 
 
-def told_on_both(page: Any, pair: SimpleNamespace) -> None:
+def check_status_on_both(page: Any, pair: SimpleNamespace) -> None:
     """Both gateways list the same, and each says whether the connection is up here."""
-    for address, words in ((pair.a, "This gateway is not active"), (pair.b, "Up with 10.60.0.")):
+    for address, expected in ((pair.a, "This gateway is not active"), (pair.b, "Up with 10.60.0.")):
         if address == pair.b:
             page = logged_in(page.context, address)
         page.goto(address + CLUSTER + "networks")
         assert page.locator("tbody tr").count() == 3
         page.goto(address + CLUSTER + "pppoe")
-        shows(page, words)
-        looked_at(page, f"pppoe-moved-{words[:2]}")
+        shows(page, expected)
+        looked_at(page, f"pppoe-moved-{expected[:2]}")

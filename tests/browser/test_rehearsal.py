@@ -44,9 +44,9 @@ def test_the_page_follows_the_rehearsal_through_the_virtual_ip(browser: Any, clu
         page.wait_for_selector("h1:has-text('is under way')")
         page.wait_for_selector("#hsmx-sheet:not([data-running])")
         print(f"\nfrom the status page to the sheet: {time.monotonic() - began:.1f} s")
-        shown = " ".join(page.inner_text("main").split())
+        text = " ".join(page.inner_text("main").split())
         ends_on = active if javascript else lab.other(active)
         for fact in ("passed", "Who admin", f"Active at the end {ends_on.node_name}", "Data Equal", lab.virtual_ip):
-            assert fact in shown
+            assert fact in text
         assert page.is_visible("button:text('Print')") is javascript
         assert not javascript or not flaws(page)

@@ -74,8 +74,8 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
                 bench.click(f"#card-{name} button:text('Reboot')")
                 guide = pages[other]  # the rebooted gateway's pages are away for a moment
                 guide.goto(getattr(pair, other) + "/network/cluster/renewal")
-                seen = f"li:has-text('Gateway {name.upper()} serves the new certificate')"
-                guide.wait_for_selector(f"{seen}[data-step=seen-done]")
+                selector = f"li:has-text('Gateway {name.upper()} serves the new certificate')"
+                guide.wait_for_selector(f"{selector}[data-step=seen-done]")
                 assert shown(name) == new[name]
                 if name == "b":
                     assert visitor.seen[-1][0] == old["a"]
@@ -93,7 +93,7 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
             guide.get_by_text("The renewal has ended.").wait_for()
     assert {name: shown(name) for name in ADDRESSES} == new != old
     assert all(valid for _, valid in visitor.seen)
-    assert list(dict.fromkeys(one for one, _ in visitor.seen)) == [old["a"], new["b"]]
+    assert list(dict.fromkeys(fingerprint for fingerprint, _ in visitor.seen)) == [old["a"], new["b"]]
 
 
 def make_and_install(page: Any) -> str:

@@ -55,8 +55,10 @@ def main() -> int:
 def line(verdict: Verdict, record: Record) -> str:
     """Return an episode in a line."""
     order = "not in order" if verdict.converged_s is None else f"in order after {verdict.converged_s:4.1f} s"
-    found = "; ".join(f"BROKEN {each.invariant}: {each.text}" for each in verdict.violations)
-    return f"two {verdict.two_ms:6.1f} ms, none {verdict.none_ms:6.0f} ms, {order}  {title(record)}  {found}".rstrip()
+    violations = "; ".join(f"BROKEN {each.invariant}: {each.text}" for each in verdict.violations)
+    return (
+        f"two {verdict.two_ms:6.1f} ms, none {verdict.none_ms:6.0f} ms, {order}  {title(record)}  {violations}".rstrip()
+    )
 
 
 if __name__ == "__main__":

@@ -105,31 +105,34 @@ class Bound:
     no_write_ms: float = math.inf
 
 
-def _stated(fault: Fault, site: Site = SITE) -> Bound:
+def _guaranteed_bound(fault: Fault, site: Site = SITE) -> Bound:
     cost = stated(fault, site)
     return Bound(cost.two_s * 1000, cost.none_s * 1000, _WHY[site.arbiter][fault.value])
 
 
 _SITES = {arbiter: replace(SITE, arbiter=arbiter) for arbiter in ArbiterUse}
-_WHY = {arbiter: {one.fault: one.why for one in promise.promises(site)} for arbiter, site in _SITES.items()}
+_WHY = {
+    arbiter: {guarantee.fault: guarantee.why for guarantee in promise.promises(site)}
+    for arbiter, site in _SITES.items()
+}
 
 
-def _alone(kind: str, arbiter: ArbiterUse = ArbiterUse.NONE, stalled: bool = True) -> Bound:
+def _bound_of_single_fault(kind: str, arbiter: ArbiterUse = ArbiterUse.NONE, stalled: bool = True) -> Bound:
     """Return what one fault may cost at the active gateway."""
     if kind in HARMLESS:
         return Bound(0, 0, HARMLESS[kind])
     fault = FAULTS[kind]
     site = _SITES[arbiter]
-    found = _stated(fault, site)
+    guaranteed = _guaranteed_bound(fault, site)
     if kind not in AFTER_STALL or not stalled:
-        return found
-    return replace(found, none_ms=_stated(Fault.POWER_OFF_AFTER_STALL, site).none_ms)
+        return guaranteed
+    return replace(guaranteed, none_ms=_guaranteed_bound(Fault.POWER_OFF_AFTER_STALL, site).none_ms)
 
 
 #: Nobody can serve while these last: the outage is counted from when both agents have started again.
 NOBODY_SERVES = frozenset({"boot_both"})
 #: Any fault at the passive gateway, or a whole pair's that concerns the passive only.
-PASSIVE = _stated(Fault.PASSIVE)
+PASSIVE = _guaranteed_bound(Fault.PASSIVE)
 #: What is left of two once the last fault is over: they hear each other again.
 _HEALED_MS = stated(Fault.HEALED, SITE).two_s * 1000
 #: What, whatever else of its kind is under way, costs what the worst of it costs alone.
@@ -149,7 +152,7 @@ _APART = frozenset(
 #: Several at once. While they last both gateways may be down; the outage is counted from the end of the last one.
 OVERLAPPING = Bound(
     50,
-    3000 * SITE.timing.lease_s + _alone("power_off").none_ms,
+    3000 * SITE.timing.lease_s + _bound_of_single_fault("power_off").none_ms,
     "two that decide within one heartbeat hold it some milliseconds; who has just started listens first",
 )
 #: An agent is dead, away or stands still, and the other gateway cannot see that its kernel still answers.
@@ -190,18 +193,20 @@ def bound(
     """
     kinds = list(kinds)
     if not kinds:
-        found = NOTHING
+        result = NOTHING
     elif not at_active:
-        found = PASSIVE
+        result = PASSIVE
     elif len(kinds) == 1:
-        found = _alone(kinds[0], arbiter, stalled)
+        result = _bound_of_single_fault(kinds[0], arbiter, stalled)
     elif apart(kinds):
-        each = [_alone(kind) for kind in kinds]
-        found = Bound(max(one.two_ms for one in each), max(one.none_ms for one in each), "each of them costs no more")
+        each = [_bound_of_single_fault(kind) for kind in kinds]
+        result = Bound(
+            max(part.two_ms for part in each), max(part.none_ms for part in each), "each of them costs no more"
+        )
     else:
-        found = _several(kinds, arbiter)
-    found = with_the_machines_share(found)
-    return replace(found, no_write_ms=found.none_ms + _no_write_ms(kinds, at_active))
+        result = _bound_of_overlapping_faults(kinds, arbiter)
+    result = with_the_machines_share(result)
+    return replace(result, no_write_ms=result.none_ms + _no_write_ms(kinds, at_active))
 
 
 def _no_write_ms(kinds: Iterable[str], at_active: bool) -> float:
@@ -213,13 +218,13 @@ def _no_write_ms(kinds: Iterable[str], at_active: bool) -> float:
     return CONFIRMED_MS
 
 
-def _several(kinds: list[str], arbiter: ArbiterUse) -> Bound:
+def _bound_of_overlapping_faults(kinds: list[str], arbiter: ArbiterUse) -> Bound:
     """Return what faults may cost that overlap."""
     severed: frozenset[str] = frozenset().union(*(KINDS[kind].severs for kind in {*kinds} - _WITHOUT_POWER))
     unattended = "lan" in severed and _DEAD_AGENTS & set(kinds) and arbiter is not ArbiterUse.REQUIRED
-    found = UNATTENDED if unattended else OVERLAPPING
-    two_ms = max(found.two_ms, *(two for kind in kinds if math.isfinite(two := _alone(kind).two_ms)))
-    why = found.why
+    result = UNATTENDED if unattended else OVERLAPPING
+    two_ms = max(result.two_ms, *(two for kind in kinds if math.isfinite(two := _bound_of_single_fault(kind).two_ms)))
+    why = result.why
     waits_s = 0.0
     if severed >= _EVERY_CABLE:
         if arbiter is ArbiterUse.NONE or (arbiter is ArbiterUse.ASKED and _UNANSWERED & set(kinds)):
@@ -230,12 +235,12 @@ def _several(kinds: list[str], arbiter: ArbiterUse) -> Bound:
             why = "the arbiter lets one of them serve"
     if arbiter:
         waits_s = MAX_ANSWER_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
-    return Bound(two_ms, found.none_ms + 1000 * waits_s, why)
+    return Bound(two_ms, result.none_ms + 1000 * waits_s, why)
 
 
-def with_the_machines_share(found: Bound) -> Bound:
+def with_the_machines_share(limits: Bound) -> Bound:
     """Return a bound as it is for an outage in the lab."""
-    return replace(found, none_ms=found.none_ms + MACHINE_MS)
+    return replace(limits, none_ms=limits.none_ms + MACHINE_MS)
 
 
 def moves_nothing(kinds: Iterable[str], at_active: bool) -> bool:
@@ -245,9 +250,9 @@ def moves_nothing(kinds: Iterable[str], at_active: bool) -> bool:
     return not at_active or (still and (len(kinds) < 2 or apart(kinds)))
 
 
-def served_twice_ms(found: Bound) -> float:
+def served_twice_ms(limits: Bound) -> float:
     """Return how long what runs on one gateway only may run on both, ms: a dead agent's services have a watchdog."""
-    return found.two_ms + 1000 * SILENT_LEASES * SITE.timing.lease_s
+    return limits.two_ms + 1000 * SILENT_LEASES * SITE.timing.lease_s
 
 
 def apart(kinds: Iterable[str]) -> bool:

@@ -28,12 +28,12 @@ def library() -> Path | None:
 
 def start_with_a_clock_of_its_own(gateway: Gateway, uid: int) -> None:
     """Let the programs of a user be started with a clock that :func:`step` moves; without the library, do nothing."""
-    if (found := library()) is None:
+    if (path := library()) is None:
         return
     step(gateway, uid, 0)
     gateway.started_by[uid] = (
         "env",
-        f"LD_PRELOAD={found}",
+        f"LD_PRELOAD={path}",
         f"FAKETIME_TIMESTAMP_FILE={_file(gateway, uid)}",
         "FAKETIME_CACHE_DURATION=1",
         "FAKETIME_DONT_FAKE_MONOTONIC=1",

@@ -58,8 +58,8 @@ def mangled(frame: bytes, dice: random.Random) -> list[bytes]:
 
 def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
     """Delay until standard input is closed."""
-    here, there = (_port(Namespace(switch), f"{cable}-{gateway}") for gateway in ("a", "b"))
-    far = {here.fileno(): (here, there), there.fileno(): (there, here)}
+    here, peer_port = (_port(Namespace(switch), f"{cable}-{gateway}") for gateway in ("a", "b"))
+    far = {here.fileno(): (here, peer_port), peer_port.fileno(): (peer_port, here)}
     waiting: list[tuple[float, int, socket.socket, bytes]] = []
     numbers = itertools.count()
     dice = random.Random()
@@ -76,9 +76,9 @@ def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
                     frame, (_, _, kind, *_) = port.recvfrom(_LONGEST)
                     if kind == _PACKET_OUTGOING or len(waiting) >= _QUEUE:
                         continue
-                    for one in mangled(frame, dice):
+                    for copy in mangled(frame, dice):
                         due = time.monotonic() + dice.uniform(float(least_ms), float(most_ms)) / 1000
-                        heapq.heappush(waiting, (due, next(numbers), other, one))
+                        heapq.heappush(waiting, (due, next(numbers), other, copy))
         while waiting and waiting[0][0] <= time.monotonic():
             _, _, port, frame = heapq.heappop(waiting)
             with contextlib.suppress(OSError):  # no carrier, or its queue is full: the frame is lost

@@ -10,7 +10,7 @@ from .deeds import database, machine, operators, processes, wires
 from .kinds import possible
 from .site import Site
 
-DEEDS = machine.DEEDS | wires.DEEDS | processes.DEEDS | database.DEEDS | operators.DEEDS
+INJECTORS = machine.INJECTORS | wires.INJECTORS | processes.INJECTORS | database.INJECTORS | operators.INJECTORS
 
 
 def begin(site: Site, kind: str, gateway: Gateway, amount: float) -> str:
@@ -18,13 +18,13 @@ def begin(site: Site, kind: str, gateway: Gateway, amount: float) -> str:
 
     :raises LabError: this lab cannot, or what it strikes is not there now.
     """
-    struck = DEEDS[kind][0](site, gateway, amount)
+    struck = INJECTORS[kind][0](site, gateway, amount)
     return struck if isinstance(struck, str) else ""
 
 
 def end(site: Site, kind: str, gateway: Gateway) -> None:
     """Undo it, as far as it is still to be undone."""
-    DEEDS[kind][1](site, gateway, 0.0)
+    INJECTORS[kind][1](site, gateway, 0.0)
 
 
 def heal(site: Site) -> None:
@@ -33,7 +33,7 @@ def heal(site: Site) -> None:
     :raises LabError: something does not start.
     """
     for kind in possible(site.arbiter_use):
-        if kind not in operators.DEEDS:
+        if kind not in operators.INJECTORS:
             for gateway in site.lab.gateways:
                 end(site, kind, gateway)
     for gateway in site.lab.gateways:
@@ -41,6 +41,6 @@ def heal(site: Site) -> None:
         site.start_again(gateway, "database", "agent", "web", "https", "sshd")
     for gateway in site.lab.gateways:
         gateway.wait_until_ready()
-    for kind in operators.DEEDS:  # an agent that was away could not be told before
+    for kind in operators.INJECTORS:  # an agent that was away could not be told before
         for gateway in site.lab.gateways:
             end(site, kind, gateway)

@@ -33,25 +33,25 @@ _ARP = b"\x08\x06"
 def wire(namespace: Namespace, protocol: int) -> socket.socket:
     """Open a socket that sends whole frames on the guests' network, and hears them if there is a protocol."""
     with namespace.entered():
-        found = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(protocol))
-        found.bind((PORT, protocol))
-    found.settimeout(0.1)
-    return found
+        raw_socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(protocol))
+        raw_socket.bind((PORT, protocol))
+    raw_socket.settimeout(0.1)
+    return raw_socket
 
 
 def heartbeats(gateway: Namespace) -> list[bytes]:
     """Return heartbeats that a gateway has just sent: whole frames."""
-    found: list[bytes] = []
+    frames: list[bytes] = []
     until = time.monotonic() + HEARS_S
     with wire(gateway, _ETH_P_ALL) as port:
-        while len(found) < HEARD and time.monotonic() < until:
+        while len(frames) < HEARD and time.monotonic() < until:
             try:
                 frame, (_, _, kind, *_) = port.recvfrom(2048)
             except TimeoutError:
                 continue
             if kind == socket.PACKET_OUTGOING and b"HX\x01" in (frame[16:19], frame[42:45]):
-                found.append(frame)
-    return found
+                frames.append(frame)
+    return frames
 
 
 def hostile(frame: bytes, dice: random.Random) -> bytes:

@@ -48,20 +48,20 @@ class Gaps:
 
     def answered(self, number: int, at: float) -> list[list[Any]]:
         """Take note of an answer of the virtual IP, and return what is to be told."""
-        told: list[list[Any]] = []
+        gaps: list[list[Any]] = []
         if number <= self._answered:
-            return told
-        missed = sorted(sent for one, sent in self._controlled.items() if one < number)
-        lasted_s = self._interval_s + sum(min(later - one, UNASKED_S) for one, later in pairwise(missed))
+            return gaps
+        missed = sorted(sent for sequence, sent in self._controlled.items() if sequence < number)
+        lasted_s = self._interval_s + sum(min(later - sent_at, UNASKED_S) for sent_at, later in pairwise(missed))
         if missed and lasted_s > WORTH_S:
-            told.append(["gap", missed[0], missed[0] + lasted_s])
+            gaps.append(["gap", missed[0], missed[0] + lasted_s])
         if at - self._told > SEEN_INTERVAL_S:
-            told.append(["seen", at])
+            gaps.append(["seen", at])
             self._told = at
         self._answered = number
-        self._controlled = {one: sent for one, sent in self._controlled.items() if one > number}
-        self._asked = {one: sent for one, sent in self._asked.items() if one > number}
-        return told
+        self._controlled = {sequence: sent for sequence, sent in self._controlled.items() if sequence > number}
+        self._asked = {sequence: sent for sequence, sent in self._asked.items() if sequence > number}
+        return gaps
 
 
 class GapPing:
@@ -81,7 +81,7 @@ class GapPing:
     def read(self) -> list[list[Any]]:
         for number, _, _ in self._control.read():
             self._gaps.control(number)
-        return [told for number, _, at in self._address.read() for told in self._gaps.answered(number, at)]
+        return [gap for number, _, at in self._address.read() for gap in self._gaps.answered(number, at)]
 
 
 if __name__ == "__main__":

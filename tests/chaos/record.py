@@ -55,21 +55,21 @@ def without(spans: Iterable[Interval], cut: Iterable[Interval]) -> list[Interval
     """Return what is left of times when other times are cut out of them."""
     left = list(spans)
     for gone in cut:
-        before = [Interval(one.start, min(one.end, gone.start)) for one in left]
-        after = [Interval(max(one.start, gone.end), one.end) for one in left]
+        before = [Interval(rest.start, min(rest.end, gone.start)) for rest in left]
+        after = [Interval(max(rest.start, gone.end), rest.end) for rest in left]
         left = sorted(part for part in (*before, *after) if part.start < part.end)
     return left
 
 
 def joined(spans: Iterable[Interval], apart_s: float) -> list[Interval]:
     """Return times, in their order, of which those that are no further apart have become one."""
-    found: list[Interval] = []
+    merged: list[Interval] = []
     for span in spans:
-        if found and span.start - found[-1].end <= apart_s:
-            found[-1] = Interval(found[-1].start, span.end)
+        if merged and span.start - merged[-1].end <= apart_s:
+            merged[-1] = Interval(merged[-1].start, span.end)
         else:
-            found.append(span)
-    return found
+            merged.append(span)
+    return merged
 
 
 class Record:
@@ -90,8 +90,8 @@ class Record:
 
     def of(self, lane: str, what: str = "") -> list[Span]:
         """Return a lane's spans by their start."""
-        found = [span for span in self.spans if span.lane == lane and what in ("", span.what)]
-        return sorted(found, key=lambda span: span.start)
+        matching = [span for span in self.spans if span.lane == lane and what in ("", span.what)]
+        return sorted(matching, key=lambda span: span.start)
 
     def last(self, lane: str) -> Span | None:
         """Return a lane's last span; None if it has none."""

@@ -73,9 +73,9 @@ def episodes(seed: int, kinds: Collection[str] = tuple(KINDS)) -> Iterator[Episo
 
 
 def _planned(draw: random.Random, kind: str, after_s: float) -> Planned:
-    found = KINDS[kind]
-    on = "both" if found.whole else draw.choice(("active", "active", "passive"))
-    return Planned(kind, on, round(after_s, 3), round(draw.uniform(*found.lasts_s), 3), round(draw.random(), 3))
+    declared = KINDS[kind]
+    on = "both" if declared.whole else draw.choice(("active", "active", "passive"))
+    return Planned(kind, on, round(after_s, 3), round(draw.uniform(*declared.lasts_s), 3), round(draw.random(), 3))
 
 
 def _mixed(draw: random.Random, kinds: list[str]) -> tuple[Planned, ...]:

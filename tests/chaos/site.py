@@ -110,9 +110,9 @@ class _Look(threading.Thread):
             served = self._served
             self._states = self._states[-1:]
             self._served = self._served[-1:]
-        for one in served:
-            if one.end > since:
-                record.add(lane(SERVED, self._gateway.name), "DHCP", max(one.start, since), one.end)
+        for interval in served:
+            if interval.end > since:
+                record.add(lane(SERVED, self._gateway.name), "DHCP", max(interval.start, since), interval.end)
         ends = [at for at, _, _ in states[1:]] + [now]
         for (at, what, more), end in zip(states, ends, strict=True):
             if end > since:
@@ -169,16 +169,16 @@ class Site:
 
     def why_not_in_order(self) -> str:
         """Return what is not in order yet; empty: one active, one passive, both ready, commits confirmed by both."""
-        found = {}
+        reasons = {}
         for gateway in self.lab.gateways:
             try:
-                found[gateway] = gateway.call("status")
+                reasons[gateway] = gateway.call("status")
             except ClusterError as error:
                 return f"the agent of {gateway.node_name} does not answer: {error}"
-        roles = {gateway: status["node"]["role"] for gateway, status in found.items()}
+        roles = {gateway: status["node"]["role"] for gateway, status in reasons.items()}
         if sorted(roles.values()) != ["active", "passive"]:
             return f"roles are {', '.join(f'{gateway.name} {role}' for gateway, role in roles.items())}"
-        for gateway, status in found.items():
+        for gateway, status in reasons.items():
             if not status["readiness"]["ready"]:
                 return f"{gateway.node_name} is not ready: {'; '.join(map(str, status['readiness']['reasons']))}"
         active = next(gateway for gateway, role in roles.items() if role == "active")
@@ -256,9 +256,9 @@ class Site:
         for key, start in self._held_since.items():
             self._add_held(record, key, Interval(max(start, since), now))
 
-    def _add_held(self, record: Record, key: tuple[str, str], held: Interval) -> None:
+    def _add_held(self, record: Record, key: tuple[str, str], interval: Interval) -> None:
         gateway, address = key
-        for start, end in without([held], [dark for name, dark in self._dark if name == gateway]):
+        for start, end in without([interval], [dark for name, dark in self._dark if name == gateway]):
             record.add(lane(HELD, gateway), address, start, end)
 
     def lose_power(self, gateway: Gateway) -> None:
@@ -335,9 +335,9 @@ class Site:
         :param everything: look for all of the run, not only for those since the last time.
         """
         names = self._acknowledged if everything else self._unchecked
-        found = lost(server_of(self.active()), map(server_of, self.lab.gateways), names)
+        lost_writes = lost(server_of(self.active()), map(server_of, self.lab.gateways), names)
         self._unchecked = set()
-        return found
+        return lost_writes
 
     @property
     def acknowledged(self) -> int:
@@ -410,19 +410,19 @@ def change_settings(gateway: Gateway, **fields: Any) -> None:
 
     :raises ClusterError: they cannot be put in force now.
     """
-    held = gateway.call("settings")
-    gateway.call("propose", settings={**held["settings"], **fields}, base_revision=held["revision"])
+    current = gateway.call("settings")
+    gateway.call("propose", settings={**current["settings"], **fields}, base_revision=current["revision"])
 
 
 def _an_arbiter(lab: Lab, use: ArbiterUse, stack: contextlib.ExitStack) -> LabArbiter:
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-arbiter-")))
     directory.chmod(0o755)
-    found = LabArbiter(lab, directory)
-    found.start()
-    stack.callback(found.kill)
+    lab_arbiter = LabArbiter(lab, directory)
+    lab_arbiter.start()
+    stack.callback(lab_arbiter.kill)
     for gateway in lab.gateways:
-        found.state_at(gateway, required=use is ArbiterUse.REQUIRED)
-    return found
+        lab_arbiter.state_at(gateway, required=use is ArbiterUse.REQUIRED)
+    return lab_arbiter
 
 
 def _give_the_store_a_disk(gateway: Gateway) -> None:

@@ -32,15 +32,15 @@ def ask(gateway: Gateway) -> None:
     def answers(pid: int) -> int:
         return sum(gateway.log(name).count(ANSWER.format(pid)) for name in LOGS)
 
-    asked = {}
+    statuses = {}
     for pid in gateway.namespace.pids():
         before = answers(pid)
         with contextlib.suppress(OSError):
             if _caught(pid) >> (ASKS - 1) & 1:
                 os.kill(pid, ASKS)
-                asked[pid] = before
+                statuses[pid] = before
     end = time.monotonic() + ANSWERS_WITHIN_S
-    while any(answers(pid) == before for pid, before in asked.items()) and time.monotonic() < end:
+    while any(answers(pid) == before for pid, before in statuses.items()) and time.monotonic() < end:
         time.sleep(0.1)
 
 

@@ -104,10 +104,10 @@ def _picture(
     for two in _both_held(record):
         left = x(two.start)
         right = x(two.end)
-        told = f"two gateways have {escape(two.what)} for {two.ms:.1f} ms"
+        title = f"two gateways have {escape(two.what)} for {two.ms:.1f} ms"
         parts.append(
             f'<rect class="two" x="{left:.1f}" y="{top}" width="{max(right - left, 1.5):.1f}" '
-            f'height="{bottom - top}"><title>{told}</title></rect>'
+            f'height="{bottom - top}"><title>{title}</title></rect>'
         )
     return "\n".join(
         [
@@ -171,7 +171,7 @@ def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float,
     elif kind == "gap":
         text = f"{span.ms:.0f} ms"
     more = "".join(f"\n{key}: {value}" for key, value in span.more.items())
-    told = f"{text}: {span.start - start:.3f} to {span.end - start:.3f} s, {span.ms:.1f} ms{more}"
+    title = f"{text}: {span.start - start:.3f} to {span.end - start:.3f} s, {span.ms:.1f} ms{more}"
     width = max(right - left, 1.5)
     drawn = f'<rect class="bar {css}" x="{left:.1f}" y="{y + 3}" width="{width:.1f}" height="{_ROW - 6}"/>'
     length = len(text) * _CHARACTER
@@ -181,7 +181,7 @@ def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float,
     if fits or (kind in ("gap", "fault") and at > written):
         drawn += f'<text class="of" x="{at:.1f}" y="{y + 15}">{escape(text)}</text>'
         written = at + length
-    return f"<g><title>{escape(told)}</title>{drawn}</g>", written
+    return f"<g><title>{escape(title)}</title>{drawn}</g>", written
 
 
 def _axis(start: float, end: float, width: float, top: int, bottom: int, x: Callable[[float], float]) -> Iterator[str]:
@@ -199,8 +199,10 @@ def _step(least: float) -> float:
 
 
 def _both_held(record: Record) -> Iterator[Span]:
-    one, other = (record.of(lane(HELD, gateway)) for gateway in GATEWAYS)
-    for here in one:
-        for there in other:
-            if here.what == there.what and (start := max(here.start, there.start)) < (end := min(here.end, there.end)):
+    first, other = (record.of(lane(HELD, gateway)) for gateway in GATEWAYS)
+    for here in first:
+        for other_span in other:
+            if here.what == other_span.what and (start := max(here.start, other_span.start)) < (
+                end := min(here.end, other_span.end)
+            ):
                 yield Span("", here.what, start, end)

@@ -143,13 +143,13 @@ def _refused(fault: Span) -> str:
 def _stalled(record: Record) -> bool:
     """Return whether a gateway remembered before the first fault that the other one had stood still, or did not say."""
     first = min((fault.start for fault in record.of(FAULT)), default=record.episode.end)
-    said = [
+    stalls = [
         span.more.get("patience_ms")
         for gateway in GATEWAYS
         for span in record.of(lane(ROLE, gateway))
         if span.start <= first
     ]
-    return not said or any(one is None or one > 0 for one in said)
+    return not stalls or any(stall is None or stall > 0 for stall in stalls)
 
 
 def _deaf_to_signals(faults: list[Span]) -> list[Violation]:
@@ -181,9 +181,11 @@ def _moved(record: Record, allowed: Bound) -> Iterator[Violation]:
 
 
 def _served_twice(record: Record, allowed: Bound) -> Iterator[Violation]:
-    here, there = ([Interval(span.start, span.end) for span in record.of(lane(SERVED, each))] for each in GATEWAYS)
+    here, other_spans = (
+        [Interval(span.start, span.end) for span in record.of(lane(SERVED, each))] for each in GATEWAYS
+    )
     most_ms = served_twice_ms(allowed) + LOOKED_MS
-    if (found_ms := overlap_ms(here, there)) > most_ms:
+    if (found_ms := overlap_ms(here, other_spans)) > most_ms:
         text = f"what runs on one gateway only ran on both for {found_ms:.0f} ms, bound {most_ms:.0f}: {allowed.why}"
         yield Violation("served_twice", text)
 
@@ -193,7 +195,7 @@ def _two_ms(record: Record, since: float = float("-inf")) -> float:
 
     :param since: only what of it was after this moment.
     """
-    here, there = (
+    here, other_spans = (
         {
             address: [
                 Interval(max(span.start, since), span.end)
@@ -204,9 +206,9 @@ def _two_ms(record: Record, since: float = float("-inf")) -> float:
         }
         for gateway in GATEWAYS
     )
-    held = [overlap_ms(spans, there.get(address, ())) for address, spans in here.items()]
+    overlaps = [overlap_ms(spans, other_spans.get(address, ())) for address, spans in here.items()]
     macs = sum(max(0.0, span.end - max(span.start, since)) * 1000 for span in record.of(TWO_MACS))
-    return max([*held, macs])
+    return max([*overlaps, macs])
 
 
 def _none_ms(record: Record, since: float) -> float:
@@ -220,9 +222,9 @@ def _none_ms(record: Record, since: float) -> float:
 
 def _unheld(record: Record) -> Iterator[Interval]:
     """Yield when neither kernel had an address that one of them had before, in this episode."""
-    held = [span for gateway in GATEWAYS for span in record.of(lane(HELD, gateway))]
-    for address in {span.what for span in held}:
-        spans = sorted((span.start, span.end) for span in held if span.what == address)
+    holdings = [span for gateway in GATEWAYS for span in record.of(lane(HELD, gateway))]
+    for address in {span.what for span in holdings}:
+        spans = sorted((span.start, span.end) for span in holdings if span.what == address)
         until = spans[0][1]
         for start, end in [*spans, (record.episode.end, record.episode.end)]:
             if start - until > WATCHERS_S:
@@ -240,14 +242,14 @@ def highest_terms(record: Record) -> dict[str, int]:
 
 def _term(record: Record, earlier: Mapping[str, int]) -> list[Violation]:
     """A gateway's term only grows. (Two gateways may use one number: a term is number and gateway.)"""
-    found: list[Violation] = []
+    violations: list[Violation] = []
     for gateway in GATEWAYS:
         last = earlier.get(gateway, 0)
         for span in record.of(lane(ROLE, gateway), "active"):
             if (term := int(span.more["term"])) < last:
-                found.append(Violation("term", f"gateway {gateway} was active in term {term} after {last}"))
+                violations.append(Violation("term", f"gateway {gateway} was active in term {term} after {last}"))
             last = max(last, term)
-    return found
+    return violations
 
 
 def title(record: Record) -> str:

@@ -15,7 +15,7 @@ from sample_app.lab import Gateway, Lab, form
 
 _HERE = Path(__file__).parent
 #: It runs first, so that no worker is left alone with it at the end.
-_LONGEST = _HERE / "test_upgrade.py"
+_SLOWEST = _HERE / "test_upgrade.py"
 _PROGRAMS = ("ip", "bridge", "nft", "setpriv", "ss")
 
 
@@ -29,7 +29,7 @@ def lab() -> Iterator[Lab]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=lambda item: item.path != _LONGEST)
+    items.sort(key=lambda item: item.path != _SLOWEST)
     reason = _missing()
     for item in items:
         if _HERE in item.path.parents:
@@ -45,11 +45,11 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     if report.failed:
         lab = getattr(item, "funcargs", {}).get("lab")
         if isinstance(lab, Lab):
-            report.sections += [(f"{gateway!r} at the end", _seen_at(gateway)) for gateway in lab.gateways]
+            report.sections += [(f"{gateway!r} at the end", _describe_gateway(gateway)) for gateway in lab.gateways]
     return report
 
 
-def _seen_at(gateway: Gateway) -> str:
+def _describe_gateway(gateway: Gateway) -> str:
     """Return status, events, free disk and the ends of the logs, whatever of it can be had."""
     parts = []
     for verb in ("status", "events"):

@@ -73,7 +73,7 @@ class Field:
 
 def fields(gateway: Gateway) -> list[Field]:
     """Return every field of every table of the coverage page but keys; of a filtered table for both kinds of rows."""
-    found = []
+    collected = []
     for table in gateway.cli("coverage")["tables"]:
         assert table["fields"], f"{table['name']} is no model: test it by hand"
         key = [field["name"] for field in table["fields"] if field["key"]] or _primary_key(gateway, table["name"])
@@ -83,11 +83,11 @@ def fields(gateway: Gateway) -> list[Field]:
             if each["key"]:
                 continue
             if table["rows"]:
-                found.append(Field(table, each["name"], each["kind"], each["type"], table["rows"]))
-                found.append(Field(table, each["name"], "local", each["type"], f"NOT ({table['rows']})"))
+                collected.append(Field(table, each["name"], each["kind"], each["type"], table["rows"]))
+                collected.append(Field(table, each["name"], "local", each["type"], f"NOT ({table['rows']})"))
             else:
-                found.append(Field(table, each["name"], each["kind"], each["type"], "true"))
-    return found
+                collected.append(Field(table, each["name"], each["kind"], each["type"], "true"))
+    return collected
 
 
 def _primary_key(gateway: Gateway, table: str) -> list[str]:

@@ -53,9 +53,11 @@ def in_order(lab: Lab) -> Gateway:
     for gateway in lab.gateways:
         if not gateway.postgres_in_place().running():
             lab.faults.power_on(gateway)
-    found = wait_for_roles(lab)
-    wait_until(lambda: synchronous(found), lambda: f"{[gateway.call('status')['data'] for gateway in lab.gateways]}")
-    return found
+    active_gateway = wait_for_roles(lab)
+    wait_until(
+        lambda: synchronous(active_gateway), lambda: f"{[gateway.call('status')['data'] for gateway in lab.gateways]}"
+    )
+    return active_gateway
 
 
 def wait_until(done: Callable[[], bool], why: Callable[[], str] = lambda: "", timeout_s: float = TIMEOUT_S) -> None:
@@ -142,8 +144,8 @@ def writable(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
 def same(active: Gateway, passive: Gateway) -> None:
     """Both have the same shared data, as the product says and as plain SQL does."""
     assert active.cli("verify")["equal"]
-    with active.postgres_in_place().connect() as here, passive.postgres_in_place().connect() as there:
-        wait_until(lambda: not differing(here, there), lambda: str(differing(here, there)))
+    with active.postgres_in_place().connect() as here, passive.postgres_in_place().connect() as peer_connection:
+        wait_until(lambda: not differing(here, peer_connection), lambda: str(differing(here, peer_connection)))
 
 
 def alarms(gateway: Gateway) -> set[str]:

@@ -77,14 +77,14 @@ def shut(gateway: Gateway, interface: str, match: str) -> Iterator[None]:
 def missed(pair: Pair, interface: str, match: str, port: str) -> None:
     """Demand that the pages of both name a port of the passive gateway that is shut."""
     active, passive = pair.both()
-    words = f"{name(active)} cannot reach {name(passive)} at {address(passive, interface)}, {port}"
+    expected = f"{name(active)} cannot reach {name(passive)} at {address(passive, interface)}, {port}"
     if "udp" in match:
-        words = (
+        expected = (
             f"Heartbeats from {name(active)} to {name(passive)} do not arrive at {address(passive, interface)}, {port}"
         )
     with shut(passive, interface, match):
         for gateway in (active, passive):
-            wait_until(lambda: words in pair.check(gateway), lambda: pair.check(gateway))  # noqa: B023
+            wait_until(lambda: expected in pair.check(gateway), lambda: pair.check(gateway))  # noqa: B023
     pair.both()
 
 
@@ -95,8 +95,8 @@ def states(gateway: Gateway) -> dict[str, str]:
 def followers(gateway: Gateway) -> set[str]:
     """Return the addresses from which a gateway's database is followed."""
     with gateway.postgres_in_place().connect() as connection:
-        found = connection.execute("SELECT host(client_addr) FROM pg_stat_replication").fetchall()
-    return {str(row[0]) for row in found}
+        rows = connection.execute("SELECT host(client_addr) FROM pg_stat_replication").fetchall()
+    return {str(row[0]) for row in rows}
 
 
 def dialled(gateway: Gateway) -> bool:
@@ -129,8 +129,8 @@ def keeps_its_own(pair: Pair, path: str, table: str, typed: Sequence[dict[str, s
 
 
 def own_rows(gateway: Gateway, table: str) -> list[tuple[object, ...]]:
-    found = rows(gateway, table) if table else []
-    return [row for row in found if table != "interface" or row[0] in ("lan", "wan")]
+    table_rows = rows(gateway, table) if table else []
+    return [row for row in table_rows if table != "interface" or row[0] in ("lan", "wan")]
 
 
 def with_the_other_reading(pair: Pair) -> None:

@@ -156,24 +156,24 @@ def version(number: str) -> dict[str, str]:
 
 def _form(pair: Pair) -> None:
     lab = pair.lab
-    seen = pair.forming
-    seen.alone = roles(lab)
-    _create_with(pair, lambda page: seen.bare.append(page))
+    forming = pair.forming
+    forming.alone = roles(lab)
+    _create_with(pair, lambda page: forming.bare.append(page))
     for gateway in lab.gateways:
         _give_addresses(pair, gateway)
-    seen.offered = pair.open(lab.a).follow("Create a cluster")
-    code_page = _create(pair, seen.offered)
+    forming.offered = pair.open(lab.a).follow("Create a cluster")
+    code_page = _create(pair, forming.offered)
     code = pair.code(code_page)
-    seen.closed = pair.join(lab.b, code)
+    forming.closed = pair.join(lab.b, code)
     for gateway in lab.gateways:
         open_firewall(pair, gateway)
     pair.open(lab.b, "/vouchers")
     lab.b.postgres_in_place().stop()
-    seen.ill = pair.join(lab.b, code)
-    seen.refused = roles(lab)
+    forming.ill = pair.join(lab.b, code)
+    forming.refused = roles(lab)
     lab.b.postgres_in_place().start()
     pair.open(lab.b, "/vouchers")  # its web app has noticed nothing
-    seen.joined = pair.join(lab.b, code)
+    forming.joined = pair.join(lab.b, code)
     assert wait_for_roles(lab) is lab.a
     in_order(lab)
 
@@ -225,5 +225,5 @@ def rows(gateway: Gateway, table: str) -> list[tuple[object, ...]]:
 
 def on_port(gateway: Gateway, port: str) -> set[str]:
     """Return the addresses that a kernel has on a port, with prefix lengths."""
-    shown = json.loads(gateway.namespace.run("ip", "-j", "addr", "show", "dev", port))
-    return {f"{one['local']}/{one['prefixlen']}" for one in shown[0]["addr_info"]}
+    data = json.loads(gateway.namespace.run("ip", "-j", "addr", "show", "dev", port))
+    return {f"{entry['local']}/{entry['prefixlen']}" for entry in data[0]["addr_info"]}

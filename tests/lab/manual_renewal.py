@@ -46,16 +46,16 @@ class Renewal:
 
 def shown(pair: Pair) -> dict[str, str]:
     """Return the certificates on both gateways' HTTPS ports."""
-    return {one.name: fingerprint(read(pair.lab.client, address(one, "lan0"))) for one in pair.lab.gateways}
+    return {gateway.name: fingerprint(read(pair.lab.client, address(gateway, "lan0"))) for gateway in pair.lab.gateways}
 
 
 def install(pair: Pair, gateway: Gateway) -> str:
     """Let a gateway's page make and install a certificate; return its fingerprint."""
     page = pair.open(gateway, CERTIFICATES).press("Make and install", days="365")
     assert "Reboot this gateway." in page.text, page.text
-    found = re.search(r"not in force yet: ([0-9A-F:]+)", page.text)
-    assert found is not None, page.text
-    return found[1].replace(":", "").lower()
+    match = re.search(r"not in force yet: ([0-9A-F:]+)", page.text)
+    assert match is not None, page.text
+    return match[1].replace(":", "").lower()
 
 
 def offers_fail_over(page: Page) -> bool:
@@ -66,26 +66,26 @@ def offers_fail_over(page: Page) -> bool:
 def renew(pair: Pair) -> Renewal:
     """Renew both certificates with the guide."""
     second, first = pair.both()
-    seen = Renewal(first, second, shown(pair))
+    progress = Renewal(first, second, shown(pair))
     with Visitor(pair.lab.client, VIRTUAL_IP) as guests:
         pair.open(second, GUIDE).press("Start: Renew the certificates")
-        seen.new[first.name] = install(pair, first)
-        seen.installed = shown(pair)
-        seen.too_early = offers_fail_over(pair.open(second, GUIDE))
+        progress.new[first.name] = install(pair, first)
+        progress.installed = shown(pair)
+        progress.too_early = offers_fail_over(pair.open(second, GUIDE))
         pair.machines.reboot(first)
-        seen.active.append(pair.both()[0])
+        progress.active.append(pair.both()[0])
         wait_until(lambda: offers_fail_over(pair.open(second, GUIDE)), lambda: pair.open(second, GUIDE).text)
-        seen.rebooted = shown(pair)
-        seen.offered = True
+        progress.rebooted = shown(pair)
+        progress.offered = True
         page = pair.open(second, GUIDE).follow("Fail over …").press("Fail over")
         assert "is active now" in page.text, page.text
-        seen.active.append(pair.both()[0])
-        seen.new[second.name] = install(pair, second)
+        progress.active.append(pair.both()[0])
+        progress.new[second.name] = install(pair, second)
         pair.machines.reboot(second)
-        seen.active.append(pair.both()[0])
+        progress.active.append(pair.both()[0])
         wait_until(lambda: "Done: both gateways serve" in pair.open(first, GUIDE).text)
-    seen.done = shown(pair)
-    seen.guests = guests.seen
-    seen.said = pair.open(first, GUIDE).text
+    progress.done = shown(pair)
+    progress.guests = guests.seen
+    progress.said = pair.open(first, GUIDE).text
     pair.open(first, GUIDE).press("Close")
-    return seen
+    return progress

@@ -114,7 +114,7 @@ class Page(Element):
         :param _form: part of the form's address, where several have such a button.
         :param typed: by field name with ``_`` for ``-``; a tick is True or False.
         """
-        found = [
+        buttons = [
             (form, each)
             for form in self.all("form")
             for each in self.all("button")
@@ -122,8 +122,8 @@ class Page(Element):
             and _form in (each["formaction"] or form["action"])
             and (each["form"] == form["id"] if each["form"] else form in each.above())
         ]
-        assert found, f"no button {button!r} on {self.url}: {self.text}"
-        form, pressed = found[0]
+        assert buttons, f"no button {button!r} on {self.url}: {self.text}"
+        form, pressed = buttons[0]
         fields = [each for each in form.all("input", "textarea", "select") if each["name"] and not _disabled(each)]
         wanted = {
             next((f["name"] for f in fields if f["name"].replace("-", "_") == name), name): value

@@ -84,9 +84,11 @@ def test_with_an_arbiter_only_one_partitioned_gateway_serves_and_the_other_takes
     lab: ArbiterLab,
 ) -> None:
     lab.separate()
-    words = {"granted": "active", "denied": "passive"}
-    wait_until(lambda: {arbiter(gateway)["word"] for gateway in lab.gateways} == {*words}, lambda: str(seen(lab)))
-    wait_until(lambda: all(gateway.role() == words[arbiter(gateway)["word"]] for gateway in lab.gateways))
+    role_by_reply = {"granted": "active", "denied": "passive"}
+    wait_until(
+        lambda: {arbiter(gateway)["word"] for gateway in lab.gateways} == {*role_by_reply}, lambda: str(seen(lab))
+    )
+    wait_until(lambda: all(gateway.role() == role_by_reply[arbiter(gateway)["word"]] for gateway in lab.gateways))
     active = next(gateway for gateway in lab.gateways if gateway.role() == "active")  # on a busy machine it may be b
     other = lab.other(active)
     assert holders(lab) == [active.name]

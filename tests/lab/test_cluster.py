@@ -128,9 +128,9 @@ def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
     """Let addresses be leased for longer than a busy machine takes to start an agent."""
 
     def change(seconds: int) -> None:
-        found = lab.a.call("settings")
-        settings = {**found["settings"], "advanced": {**found["settings"]["advanced"], "lease_s": seconds}}
-        lab.a.call("propose", settings=settings, base_revision=found["revision"])
+        current = lab.a.call("settings")
+        settings = {**current["settings"], "advanced": {**current["settings"]["advanced"], "lease_s": seconds}}
+        lab.a.call("propose", settings=settings, base_revision=current["revision"])
         assert within(20, lambda: {lease(gateway) for gateway in lab.gateways} == {seconds})
 
     def lease(gateway: Gateway) -> int:
@@ -457,9 +457,9 @@ def _refused(status: dict[str, Any]) -> int:
 
 def _rss_kb(gateway: Gateway) -> int:
     assert gateway.agent
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{gateway.agent.pid}/status").read_text())
-    assert found
-    return int(found[1])
+    match = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{gateway.agent.pid}/status").read_text())
+    assert match
+    return int(match[1])
 
 
 def _raw(namespace: Namespace, port: str) -> socket.socket:
@@ -510,14 +510,14 @@ def _hostile(dice: random.Random, frames: list[bytes], others: list[bytes]) -> l
     """Return payloads of every sort that must be refused, made from genuine frames of a port, and of elsewhere."""
     genuine = [_payload(frame) for frame in frames]
     payloads = [*genuine, *(_payload(frame) for frame in others)]
-    for one in genuine * 5:
-        unsigned = bytearray(one[:-32])
+    for datagram in genuine * 5:
+        unsigned = bytearray(datagram[:-32])
         unsigned[36:44] = dice.randrange(2**63, 2**64).to_bytes(8, "big")  # a counter of the future
         payloads += [
             bytes(unsigned) + hmac.digest(dice.randbytes(32), bytes(unsigned), "sha256"),
-            bytes(unsigned) + one[-32:],
-            one[: dice.randrange(1, len(one))],
-            one[:4] + dice.randbytes(len(one) - 4),
+            bytes(unsigned) + datagram[-32:],
+            datagram[: dice.randrange(1, len(datagram))],
+            datagram[:4] + dice.randbytes(len(datagram) - 4),
             b"HX\x01" + dice.randbytes(dice.randrange(100, 260)),
             dice.randbytes(dice.randrange(1, 1400)),
         ]

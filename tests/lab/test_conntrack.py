@@ -43,11 +43,11 @@ def _update_server(server: socket.socket) -> None:
     """Tell whoever connects from where it comes."""
     while True:
         try:
-            found, (address, _) = server.accept()
+            connection, (address, _) = server.accept()
         except OSError:
             return
-        with found:
-            found.sendall(address.encode())
+        with connection:
+            connection.sendall(address.encode())
 
 
 def seen_from_outside(gateway: Gateway, lab: Lab) -> str:
@@ -98,8 +98,8 @@ def test_a_conntrackd_that_was_killed_comes_back(lab: Lab) -> None:
 
 def alarms_are(lab: Lab, *keys: str) -> bool:
     """Return whether these are the alarms about conntrackd, on both gateways."""
-    shown = ({one["key"] for one in gateway.call("status")["alarms"]} for gateway in lab.gateways)
-    return all({key for key in each if "conntrack" in key} == set(keys) for each in shown)
+    raised = ({alarm["key"] for alarm in gateway.call("status")["alarms"]} for gateway in lab.gateways)
+    return all({key for key in each if "conntrack" in key} == set(keys) for each in raised)
 
 
 @contextmanager

@@ -62,11 +62,11 @@ def test_a_handover_to_a_stalled_database_is_refused_and_writes_continue(lab: La
     try:
         wait_until(lambda: not synchronous(active))
         with connect(active) as connection, ThreadPoolExecutor(1) as operator:
-            asked = operator.submit(active.cli, "failover")
-            while not asked.done():
+            pending = operator.submit(active.cli, "failover")
+            while not pending.done():
                 sell(connection)
         with pytest.raises(CommandFailed, match=r"A failover would not work now|confirms writes too slowly"):
-            asked.result()
+            pending.result()
     finally:
         passive.postgres_in_place().thaw()
     assert active.role() == "active"
@@ -119,7 +119,7 @@ def test_commits_stop_waiting_for_a_dead_passive_database(lab: Lab, active: Gate
     wait_until(lambda: synchronous(active))
     with passive.postgres_in_place().connect() as connection:
         kept = connection.execute("SELECT key, end_lsn, operation FROM hsmx_cluster.quarantine").fetchall()
-    assert vouchers(active) == vouchers(passive), (kept, [one.call("status")["data"] for one in lab.gateways])
+    assert vouchers(active) == vouchers(passive), (kept, [gateway.call("status")["data"] for gateway in lab.gateways])
 
 
 def test_writes_during_a_split_brain_are_not_lost(lab: Lab, active: Gateway) -> None:
@@ -131,11 +131,11 @@ def test_writes_during_a_split_brain_are_not_lost(lab: Lab, active: Gateway) -> 
     faults.isolate()
     try:
         wait_until(lambda: other.role() == "active" and active.role() == "active")
-        with connect(active) as here, connect(other) as there:
-            wait_until(lambda: writable(there))
+        with connect(active) as here, connect(other) as peer_connection:
+            wait_until(lambda: writable(peer_connection))
             wait_until(lambda: writable(here))
             ours = {sell(here) for _ in range(5)}
-            theirs = {sell(there) for _ in range(7)}
+            theirs = {sell(peer_connection) for _ in range(7)}
     finally:
         faults.isolate(on=False)
         for cable in ("sync", "backup"):

@@ -40,11 +40,11 @@ def active(lab: Lab) -> Gateway:
 
 def nothing_lost(writers: Writers, lab: Lab) -> Gateway:
     """Wait until the pair is in order, and return the active; all that was acknowledged is on both."""
-    found = in_order(lab)
+    new_active = in_order(lab)
     assert len(writers.acknowledged) == len(set(writers.acknowledged)) > 30
     wait_until(lambda: set(writers.acknowledged) <= vouchers(lab.a) & vouchers(lab.b))
-    same(found, lab.other(found))
-    return found
+    same(new_active, lab.other(new_active))
+    return new_active
 
 
 def more(writers: Writers) -> None:
@@ -165,10 +165,10 @@ def end_workers(gateway: Gateway) -> None:
 def links_used(active: Gateway) -> set[str]:
     """Return from which addresses the other gateway's subscriptions come."""
     with active.postgres_in_place().connect() as connection:
-        found = connection.execute(
+        rows = connection.execute(
             "SELECT host(client_addr) FROM pg_stat_replication WHERE application_name LIKE 'hsmx_cluster%'"
         ).fetchall()
-    return {address for (address,) in found}
+    return {address for (address,) in rows}
 
 
 @pytest.mark.thorough

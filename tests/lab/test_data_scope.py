@@ -38,18 +38,18 @@ def active(lab: Lab) -> Gateway:
 def test_each_field_of_each_table_is_shared_or_kept_as_the_coverage_page_says(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     mirrored = {"own": "other", "other": "own"}
-    seen = set()
+    observed = set()
     for gateway, rows in ((active, (_BACKUP, _ANNEX)), (passive, (_BACKUP,))):
         with gateway.postgres_in_place().connect(user="hsmx") as connection:
             for statement in rows:
                 connection.execute(statement.encode())
     for field in fields(active):
-        seen.add((field.kind, field.table))
+        observed.add((field.kind, field.table))
         if field.kind == "local":
-            for here, there in ((active, passive), (passive, active)):
-                before = field.read(there)
+            for here, peer in ((active, passive), (passive, active)):
+                before = field.read(peer)
                 field.change(here)
-                assert field.read(there) == before, f"{field} of {here} came to {there}"
+                assert field.read(peer) == before, f"{field} of {here} came to {peer}"
             continue
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             field.change(passive)
@@ -59,8 +59,8 @@ def test_each_field_of_each_table_is_shared_or_kept_as_the_coverage_page_says(la
             lambda field=field, name=name, value=value: field.read(passive, name) == value,  # type: ignore[misc]
             lambda field=field: f"{field} does not come",  # type: ignore[misc]
         )
-    assert {table for kind, table in seen if kind == "local"} == ONE_MACHINES | {"interface", "access_point"}
-    assert {kind for kind, _ in seen} == {"shared", "bulk", "local", "mirrored"}
+    assert {table for kind, table in observed if kind == "local"} == ONE_MACHINES | {"interface", "access_point"}
+    assert {kind for kind, _ in observed} == {"shared", "bulk", "local", "mirrored"}
     same(active, passive)
 
 

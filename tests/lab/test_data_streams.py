@@ -40,10 +40,10 @@ def report(gateway: Gateway) -> StreamReport:
 def streams_work(lab: Lab, active: Gateway, since: float = 0.0) -> bool:
     """Return whether both streams have delivered since a boot time, and the passive gateway could send them too."""
     here = report(active)
-    there = report(lab.other(active))
+    peer_report = report(lab.other(active))
     delivered = all(each.keeps_up and (each.delivered_at or 0) > since for each in here.deliveries)
-    standing_by = there.observed_at > since and all(each.has_slot for each in there.deliveries)
-    return delivered and standing_by and not here.altered and not there.altered
+    standing_by = peer_report.observed_at > since and all(each.has_slot for each in peer_report.deliveries)
+    return delivered and standing_by and not here.altered and not peer_report.altered
 
 
 def account(gateway: Gateway, rows: int = 1) -> None:

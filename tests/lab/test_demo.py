@@ -51,40 +51,42 @@ def bench() -> Iterator[Bench]:
         machines.start()
         with contextlib.closing(Bench(lab, machines)) as bench:
             bench.act("form")
-            wait(bench, lambda seen: not seen["forming"] and seen["gateways"]["b"]["ready"], 120)
+            wait(bench, lambda state: not state["forming"] and state["gateways"]["b"]["ready"], 120)
             yield bench
 
 
 def wait(bench: Bench, true: Callable[[dict[str, Any]], bool], timeout_s: float = TIMEOUT_S) -> dict[str, Any]:
     deadline = time.monotonic() + timeout_s
     while True:
-        seen = bench.snapshot()
-        if true(seen):
-            return seen
-        assert time.monotonic() < deadline, seen
+        state = bench.snapshot()
+        if true(state):
+            return state
+        assert time.monotonic() < deadline, state
         time.sleep(0.1)
 
 
 def active(name: str) -> Callable[[dict[str, Any]], bool]:
-    return lambda seen: seen["gateways"][name]["role"] == "active" and seen["gateways"][name]["holds"]
+    return lambda state: state["gateways"][name]["role"] == "active" and state["gateways"][name]["holds"]
 
 
 def test_the_lab_page_reports_power_off_and_repair(bench: Bench) -> None:
     wait(bench, active("a"))
     bench.act("power_off", "a")
-    seen = wait(bench, active("b"))
-    assert seen["gateways"]["a"]["role"] == "off"
-    assert not seen["gateways"]["a"]["holds"]
+    snapshot = wait(bench, active("b"))
+    assert snapshot["gateways"]["a"]["role"] == "off"
+    assert not snapshot["gateways"]["a"]["holds"]
     # The client's answers arrive a moment after the address: the line is told when the silence has ended.
     wait(
         bench,
-        lambda seen: any(entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0 for entry in seen["log"]),
+        lambda state: any(
+            entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0 for entry in state["log"]
+        ),
     )
-    wait(bench, lambda seen: seen["client"]["silent_ms"] == 0)
+    wait(bench, lambda state: state["client"]["silent_ms"] == 0)
     with pytest.raises(Refused, match="Switch it on first"):
         bench.act("freeze", "a")
     bench.act("mend")
-    wait(bench, lambda seen: seen["gateways"]["a"]["ready"])
+    wait(bench, lambda state: state["gateways"]["a"]["ready"])
     assert active("b")(bench.snapshot())  # No fail-back.
 
 
@@ -98,9 +100,9 @@ def test_the_lab_page_controls_cables_and_agents(bench: Bench) -> None:
     assert bench.snapshot()["gateways"]["b"]["role"] == "frozen"
     bench.act("thaw", "b")
     bench.act("kill", "b")
-    wait(bench, lambda seen: seen["gateways"]["b"]["role"] == "dead")
+    wait(bench, lambda state: state["gateways"]["b"]["role"] == "dead")
     bench.act("start", "b")
-    wait(bench, lambda seen: seen["gateways"]["b"]["role"] == "passive")
+    wait(bench, lambda state: state["gateways"]["b"]["role"] == "passive")
 
 
 @pytest.mark.parametrize(

@@ -72,7 +72,9 @@ def ask(lab: Lab, mac: str, kind: int, *options: tuple[str, str]) -> tuple[int, 
         for _ in range(100):
             answer = Ether(wire.recv(2048))
             if DHCP in answer and answer[BOOTP].xid == kind and answer[BOOTP].chaddr[:6] == hardware:
-                return dict(one for one in answer[DHCP].options if len(one) == 2)["message-type"], answer[BOOTP].yiaddr
+                return dict(option for option in answer[DHCP].options if len(option) == 2)["message-type"], answer[
+                    BOOTP
+                ].yiaddr
     return None
 
 
@@ -94,9 +96,9 @@ def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
             declare(gateway, server, lab.directory / f"dhcp-{gateway.name}.conf")
         lab.start()
         form(lab)
-        held = lab.a.call("settings")
+        current = lab.a.call("settings")
         networks = [{"address": "10.5.0.1/16", "port": "lan1", "name": "guests"}]
-        lab.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
+        lab.a.call("propose", settings={**current["settings"], "networks": networks}, base_revision=current["revision"])
         wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
         wait_until(lambda: ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL))
         wait_until(lambda: guest in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))

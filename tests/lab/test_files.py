@@ -59,11 +59,11 @@ def move_behind_link(gateway: Gateway, name: str) -> None:
 
 
 def why(lab: Lab) -> str:
-    return "\n".join(f"{one.call('status')['files']}\n{one.log('agent')[-1500:]}" for one in lab.gateways)
+    return "\n".join(f"{gateway.call('status')['files']}\n{gateway.log('agent')[-1500:]}" for gateway in lab.gateways)
 
 
 def wait_alike(lab: Lab) -> None:
-    wait_until(lambda: all(state(one) == "synchronised" for one in lab.gateways), lambda: why(lab), 40)
+    wait_until(lambda: all(state(gateway) == "synchronised" for gateway in lab.gateways), lambda: why(lab), 40)
 
 
 def names(gateway: Gateway) -> set[str]:
@@ -91,7 +91,7 @@ def test_the_first_sync_archives_files_that_only_the_passive_gateway_had(lab: La
     aside = next((lab.b.state / "files" / "aside" / "portal").iterdir())
     assert (aside / "own.html").read_bytes() == b"only here"
     assert (aside / "page1.html").read_bytes() == b"another one"
-    wait_until(lambda: "files_aside" in {one["kind"] for one in lab.b.call("events")["events"]})
+    wait_until(lambda: "files_aside" in {event["kind"] for event in lab.b.call("events")["events"]})
 
 
 def test_changed_files_and_new_directories_are_synchronised_automatically(lab: Lab) -> None:
@@ -125,19 +125,19 @@ def test_a_file_that_stays_open_follows_each_write(lab: Lab) -> None:
 
 def test_excluded_and_unsafe_files_are_not_synchronised(lab: Lab) -> None:
     wait_alike(lab)
-    there = tree(lab.a)
+    expected = tree(lab.a)
     for name in ("Key.PEM", "licence.txt", "x.tmp", "id_rsa", "site.p12"):
-        put(there / name, b"secret")
-    (there / "backup").mkdir()
-    put(there / "backup" / "today", b"secret")
-    (there / "passwd").symlink_to("/etc/passwd")
-    (there / "way").symlink_to("backup")
-    os.mkfifo(there / "pipe")
-    put(there / "tool", b"#!/bin/sh")
-    (there / "tool").chmod(0o6755)
-    (there / "later").mkdir()  # links make no noise: they are counted when the whole is looked at
-    put(there / "last", b"last")
-    os.link(there / "last", there / "again")
+        put(expected / name, b"secret")
+    (expected / "backup").mkdir()
+    put(expected / "backup" / "today", b"secret")
+    (expected / "passwd").symlink_to("/etc/passwd")
+    (expected / "way").symlink_to("backup")
+    os.mkfifo(expected / "pipe")
+    put(expected / "tool", b"#!/bin/sh")
+    (expected / "tool").chmod(0o6755)
+    (expected / "later").mkdir()  # links make no noise: they are counted when the whole is looked at
+    put(expected / "last", b"last")
+    os.link(expected / "last", expected / "again")
     wait_until(lambda: {"last", "tool", "again"} <= names(lab.b), lambda: why(lab))
     wait_alike(lab)
     assert not {name for name in names(lab.b) if "secret" in (tree(lab.b) / name).read_bytes().decode("latin-1")}
@@ -166,7 +166,7 @@ def test_the_peers_ssh_key_can_only_pull_files(lab: Lab) -> None:
     key = lab.b.state / "files" / "key"
     hosts = lab.b.state / "files" / "known_hosts"
     options = [f"UserKnownHostsFile={hosts}", "BatchMode=yes", "IdentitiesOnly=yes", "GlobalKnownHostsFile=/dev/null"]
-    ssh = ["ssh", "-F", "none", "-i", str(key), *(f"-o{one}" for one in options)]
+    ssh = ["ssh", "-F", "none", "-i", str(key), *(f"-o{option}" for option in options)]
     host = lab.a.address("sync0").split("/")[0]
 
     def run(where: Namespace, *command: str) -> str:
@@ -206,7 +206,7 @@ def test_mass_deletions_wait_for_approval(lab: Lab) -> None:
     assert len(left) >= len(gone) - len(before) // 5, "a pass in the midst of it deletes a fifth at most"
     wait_until(lambda: shown(lab.b)["asks"] >= len(left), lambda: why(lab))
     for gateway, key in ((lab.b, "files_asks_portal"), (lab.a, "peer_files_asks_portal")):
-        wait_until(lambda: key in {one["key"] for one in gateway.call("status")["alarms"]}, lambda: why(lab))  # noqa: B023
+        wait_until(lambda: key in {alarm["key"] for alarm in gateway.call("status")["alarms"]}, lambda: why(lab))  # noqa: B023
     assert lab.b.cli("files", "allow-deletions", "portal")["allowed"] >= len(left)
     wait_until(lambda: not gone & names(lab.b), lambda: why(lab))
     wait_alike(lab)
@@ -262,7 +262,7 @@ def test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer(lab: Lab) ->
     other = lab.other(active)
     wait_until(lambda: (tree(other) / "old").exists(), lambda: why(lab), 60)
     wait_alike(lab)
-    assert {one.call("status")["files"]["way"] for one in lab.gateways} == {"rsync"}
+    assert {gateway.call("status")["files"]["way"] for gateway in lab.gateways} == {"rsync"}
     assert (active.state / ".ssh" / "authorized_keys").read_text() == ""
     listening = active.namespace.run("ss", "-Hltn", "sport = :873").splitlines()
     assert {line.split()[3] for line in listening} == {

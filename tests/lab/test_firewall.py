@@ -51,8 +51,8 @@ class Listening:
         for each, port in zip(self._tcp, TCP, strict=True):
             each.bind(("::", port))
             each.listen()
-        for port, one in self._udp.items():
-            one.bind(("::", port))
+        for port, udp_socket in self._udp.items():
+            udp_socket.bind(("::", port))
 
     def close(self) -> None:
         for each in (*self._tcp, *self._udp.values()):
@@ -73,12 +73,12 @@ class Listening:
                 sender.connect((target, port))
                 if kind == socket.SOCK_DGRAM:
                     own = sender.getsockname()
-                    there = self._udp[port]
+                    receiver = self._udp[port]
                     sender.send(b"are you there")
-                    there.settimeout(0.05)
+                    receiver.settimeout(0.05)
                     while True:  # the datagram arrives, or the answer that it was refused
                         with contextlib.suppress(TimeoutError):
-                            if there.recvfrom(100)[1][1] == own[1]:
+                            if receiver.recvfrom(100)[1][1] == own[1]:
                                 return True
                         sender.send(b"are you there")
             except OSError as error:
@@ -143,9 +143,9 @@ def pair() -> Iterator[Lab]:
 
 
 def closed(gateway: Gateway) -> list[str]:
-    found = gateway.call("preflight")
-    assert {one["key"] for one in found["checked"]} >= {"firewall", "ports"}
-    return [one["text"] for one in found["findings"] if one["key"] in ("port_closed", "ports_untried")]
+    report = gateway.call("preflight")
+    assert {check["key"] for check in report["checked"]} >= {"firewall", "ports"}
+    return [finding["text"] for finding in report["findings"] if finding["key"] in ("port_closed", "ports_untried")]
 
 
 @pytest.mark.thorough
@@ -187,14 +187,14 @@ def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
     )
     pair.b.namespace.run("nft", shut)
     try:
-        seen = {gateway.name: closed(gateway) for gateway in pair.gateways}
+        closed_ports = {gateway.name: closed(gateway) for gateway in pair.gateways}
     finally:
         pair.b.namespace.run("nft", "delete", "table", "inet", "shut")
     expected = [
         "Gateway A cannot reach Gateway B at 10.99.0.2, TCP port 5432 (database), over the sync link: "
         "connection refused."
     ]
-    assert seen == {"a": expected, "b": expected}
+    assert closed_ports == {"a": expected, "b": expected}
 
 
 @pytest.mark.thorough
@@ -207,13 +207,13 @@ def test_firewall_rules_that_admit_more_than_the_peer_are_reported(pair: Lab) ->
         "add rule inet wide i ip saddr 10.99.0.0/24 tcp dport 22 accept",
     )
     try:
-        (found,) = pair.a.call("firewall")["findings"]
+        (finding,) = pair.a.call("firewall")["findings"]
     finally:
         pair.a.namespace.run("nft", "delete", "table", "inet", "wide")
-    assert found["key"] == "firewall_range"
-    assert "22/tcp (files)" in found["text"]
-    assert "10.99.0.0/24" in found["text"]
-    assert "10.99.0.2, 10.98.0.2, 10.0.0.2" in found["remedy"]
+    assert finding["key"] == "firewall_range"
+    assert "22/tcp (files)" in finding["text"]
+    assert "10.99.0.0/24" in finding["text"]
+    assert "10.99.0.2, 10.98.0.2, 10.0.0.2" in finding["remedy"]
 
 
 @pytest.mark.thorough
@@ -228,7 +228,7 @@ def test_the_nftables_table_is_restored_and_removed_on_leaving(pair: Lab) -> Non
         assert "udp dport 5555 drop" in mine
     pair.a.namespace.run("nft", "delete", "table", "inet", TABLE)
     wait_until(lambda: bool(table(pair.a, TABLE)))
-    wait_until(lambda: "firewall_restored" in {one["kind"] for one in pair.a.call("events", limit=20)["events"]})
+    wait_until(lambda: "firewall_restored" in {event["kind"] for event in pair.a.call("events", limit=20)["events"]})
     active = wait_for_roles(pair)
     passive = pair.other(active)
     passive.call("leave")

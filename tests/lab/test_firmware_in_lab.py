@@ -29,8 +29,8 @@ def machines() -> Iterator[Machines]:
 
 
 def ports(gateway: Gateway) -> dict[str, Port]:
-    shown = gateway.namespace.run("ip", "-json", "-details", "address", "show")
-    return {port.name: port for port in ports_from_ip(json.loads(shown))}
+    result = gateway.namespace.run("ip", "-json", "-details", "address", "show")
+    return {port.name: port for port in ports_from_ip(json.loads(result))}
 
 
 def own(gateway: Gateway, port: str) -> set[str]:
@@ -80,13 +80,13 @@ def test_saved_addresses_survive_a_loss_of_power(machines: Machines) -> None:
 def test_the_firmware_sets_the_addresses_that_the_agent_requests(machines: Machines) -> None:
     gateway = machines.lab.b
     save(gateway, backup0=("10.98.0.2/24",))
-    stated = gateway.state / STATED_FILE
-    stated.write_text(json.dumps({"in_cluster": True, "ports": {"backup0": ["10.98.0.9/24"]}, "replaced": {}}))
-    os.chown(stated, AGENT_UID, GROUP)
-    stated.chmod(0o640)
+    requested_file = gateway.state / STATED_FILE
+    requested_file.write_text(json.dumps({"in_cluster": True, "ports": {"backup0": ["10.98.0.9/24"]}, "replaced": {}}))
+    os.chown(requested_file, AGENT_UID, GROUP)
+    requested_file.chmod(0o640)
     wait_until(lambda: own(gateway, "backup0") == {"10.98.0.9/24"})
     assert own(gateway, "sync0"), "other ports keep theirs"
-    stated.unlink()
+    requested_file.unlink()
     wait_until(lambda: own(gateway, "backup0") == {"10.98.0.2/24"})
 
 

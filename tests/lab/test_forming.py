@@ -15,14 +15,14 @@ WRONG_CODE = "0000-0000-0000-0000-0000"
 
 
 def ends_of(gateway: Gateway) -> dict[str, Any]:
-    found = gateway.call("settings")
-    return {link["kind"]: link["ends"][found["node_id"]] for link in found["settings"]["links"]}
+    current = gateway.call("settings")
+    return {link["kind"]: link["ends"][current["node_id"]] for link in current["settings"]["links"]}
 
 
 def edited(gateway: Gateway, **advanced: int) -> dict[str, Any]:
-    found = gateway.call("settings")
-    found["settings"]["advanced"].update(advanced)
-    return dict(gateway.call("propose", settings=found["settings"], base_revision=found["revision"]))
+    current = gateway.call("settings")
+    current["settings"]["advanced"].update(advanced)
+    return dict(gateway.call("propose", settings=current["settings"], base_revision=current["revision"]))
 
 
 def hold_s(gateway: Gateway) -> int:
@@ -48,11 +48,11 @@ def test_settings_reach_a_gateway_that_was_off(lab: Lab) -> None:
 
 
 def test_a_virtual_ip_that_another_machine_uses_is_refused(lab: Lab) -> None:
-    found = lab.a.call("settings")
+    current = lab.a.call("settings")
     router = lab.virtual_ip.rsplit(".", 1)[0] + ".254"
-    found["settings"]["virtual_ips"][0]["address"] = f"{router}/24"
+    current["settings"]["virtual_ips"][0]["address"] = f"{router}/24"
     with pytest.raises(ChecksFailed) as failed:
-        lab.a.call("propose", settings=found["settings"], base_revision=found["revision"])
+        lab.a.call("propose", settings=current["settings"], base_revision=current["revision"])
     assert [finding.key for finding in failed.value.findings] == ["virtual_ip_in_use"]
 
 

@@ -88,18 +88,18 @@ def test_joining_refuses_an_incompatible_database_and_accepts_a_compatible_one(l
     away = credentials.rename(credentials.with_suffix(".away"))
     lab.b.start_agent()
     lab.b.wait_until_ready()
-    found = refused(lab, code)
-    assert set(found) == {"database_not_shared"}
-    assert lab.b.node_name in found["database_not_shared"]["remedy"]
+    error = refused(lab, code)
+    assert set(error) == {"database_not_shared"}
+    assert lab.b.node_name in error["database_not_shared"]["remedy"]
     away.rename(credentials)  # noticed without a restart
 
     with changed(lab.b, "ALTER TABLE voucher RENAME TO gone", "ALTER TABLE gone RENAME TO voucher"):
-        found = refused(lab, code)
-        assert "table_missing" in found
-        assert found["table_missing"]["text"].startswith(f"{lab.b.node_name}: ")
+        error = refused(lab, code)
+        assert "table_missing" in error
+        assert error["table_missing"]["text"].startswith(f"{lab.b.node_name}: ")
     with changed(lab.b, "ALTER TABLE voucher RENAME hours TO hour", "ALTER TABLE voucher RENAME hour TO hours"):
-        found = refused(lab, code)
-        assert "no column hours" in found["schema_column_missing"]["text"]
+        error = refused(lab, code)
+        assert "no column hours" in error["schema_column_missing"]["text"]
     with changed(lab.b, "ALTER TABLE voucher ALTER hours TYPE smallint", "ALTER TABLE voucher ALTER hours TYPE int"):
         assert set(refused(lab, code)) == {"schema_column_differs"}
 
@@ -111,12 +111,12 @@ def test_joining_refuses_an_incompatible_database_and_accepts_a_compatible_one(l
             "add rule inet closed input iif sync0 tcp dport 5432 reject with tcp reset",
         )
         try:
-            found = refused(lab, code)
+            error = refused(lab, code)
         finally:
             gateway.namespace.run("nft", "delete", "table", "inet", "closed")
-        assert set(found) == {"database_unreachable"}
-        assert gateway.node_name in found["database_unreachable"]["text"]
-        assert other.address("sync0").split("/")[0] in found["database_unreachable"]["remedy"]
+        assert set(error) == {"database_unreachable"}
+        assert gateway.node_name in error["database_unreachable"]["text"]
+        assert other.address("sync0").split("/")[0] in error["database_unreachable"]["remedy"]
 
     lab.b.call("join", address=lab.a.address("sync0").split("/")[0], code=code, ends=ends_of_b(lab))
     assert lab.b.call("settings")["formed"]

@@ -39,14 +39,14 @@ def lab(machines: Machines) -> Lab:
 
 
 def served(gateway: Gateway) -> list[str]:
-    return [one["served"]["state"] for one in gateway.call("status")["services"]["guest_checks"]]
+    return [check["served"]["state"] for check in gateway.call("status")["services"]["guest_checks"]]
 
 
 def wait_for_alarm(gateway: Gateway, *words: str) -> None:
     def said() -> list[str]:
-        return [f"{one['text']} {one['remedy']}" for one in gateway.call("status")["alarms"]]
+        return [f"{alarm['text']} {alarm['remedy']}" for alarm in gateway.call("status")["alarms"]]
 
-    wait_until(lambda: any(all(word in one for word in words) for one in said()), lambda: str(said()))
+    wait_until(lambda: any(all(word in line for word in words) for line in said()), lambda: str(said()))
 
 
 def stays(active: Gateway) -> None:
@@ -103,7 +103,7 @@ def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machin
     with connect(active) as connection:
         connection.execute("UPDATE guest_login SET ends_at = now() WHERE voucher = %s", (code,))
     first.voucher = code
-    wait_until(lambda: "stop" in [one.status for one in first.records()])
+    wait_until(lambda: "stop" in [record.status for record in first.records()])
     wait_until(lambda: "10.0.0.102" not in active.namespace.run("nft", "list ruleset"))
     assert first.portal()
 
@@ -177,7 +177,7 @@ def test_dhcp_that_is_broken_on_both_gateways_causes_no_failover(lab: Lab, machi
     with broken_dhcp(lab.a, lab.b):
         wait_for_alarm(active, "offers no address", "does not pass this check either", "fail over manually")
         stays(active)
-        assert [one["moves"] for one in active.call("status")["node"]["health"]] == [False]
+        assert [fault["moves"] for fault in active.call("status")["node"]["health"]] == [False]
     assert machines.guest is not None
     assert not machines.guest.logins_lost
     assert machines.guest.accounted_once()

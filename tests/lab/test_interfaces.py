@@ -38,11 +38,11 @@ def lab() -> Iterator[Lab]:
 
 def kernel(gateway: Gateway, port: str = "lan1") -> list[str]:
     """Return the permanent addresses that a kernel has on a port, sorted."""
-    shown = json.loads(gateway.namespace.run("ip", "-j", "addr", "show", "dev", port))
+    data = json.loads(gateway.namespace.run("ip", "-j", "addr", "show", "dev", port))
     return sorted(
-        f"{one['local']}/{one['prefixlen']}"
-        for one in shown[0]["addr_info"]
-        if one["scope"] == "global" and one["valid_life_time"] == 2**32 - 1
+        f"{entry['local']}/{entry['prefixlen']}"
+        for entry in data[0]["addr_info"]
+        if entry["scope"] == "global" and entry["valid_life_time"] == 2**32 - 1
     )
 
 
@@ -55,9 +55,9 @@ def entry(port: str, sides: dict[Gateway, list[str]]) -> dict[str, Any]:
 
 
 def propose(gateway: Gateway, *interfaces: dict[str, Any], **changes: Any) -> dict[str, Any]:
-    held = gateway.call("settings")
-    wanted = {**held["settings"], "interfaces": list(interfaces), **changes}
-    return gateway.call("propose", settings=wanted, base_revision=held["revision"])
+    current = gateway.call("settings")
+    wanted = {**current["settings"], "interfaces": list(interfaces), **changes}
+    return gateway.call("propose", settings=wanted, base_revision=current["revision"])
 
 
 def test_one_gateway_sets_and_reads_back_the_peers_own_addresses(lab: Lab) -> None:
@@ -66,8 +66,8 @@ def test_one_gateway_sets_and_reads_back_the_peers_own_addresses(lab: Lab) -> No
     assert answer["delivered"]
     assert kernel(lab.b) == sorted([WAN, WAN6])
     assert kernel(lab.a) == [BOOT["a"]], "never copied onto the other one"
-    told = lab.a.cli("network", "interfaces")
-    assert [(one["gateway"], one["present"], one["ok"]) for one in told["read_back"]] == [
+    reply = lab.a.cli("network", "interfaces")
+    assert [(entry["gateway"], entry["present"], entry["ok"]) for entry in reply["read_back"]] == [
         ("gateway-b", [WAN, WAN6], True)
     ]
     assert "default via 10.0.0.254" in lab.b.namespace.run("ip", "route")
@@ -94,13 +94,13 @@ def test_a_new_own_address_is_added_before_the_old_one_is_removed(lab: Lab) -> N
         finally:
             monitor.kill()
             monitor.wait()
-    seen = [
+    changes = [
         ("gone" if line.startswith("Deleted") else "set", address)
         for line in log.read_text().splitlines()
         for address in (LATER, WAN)
         if address in line
     ]
-    assert ("gone", LATER) not in seen and seen.index(("set", LATER)) < seen.index(("gone", WAN)), seen
+    assert ("gone", LATER) not in changes and changes.index(("set", LATER)) < changes.index(("gone", WAN)), changes
     assert kernel(lab.b) == sorted([LATER, LATER6, "192.0.2.77/24"]), "what it neither set nor replaced is left alone"
     assert f"{ROUTE} via {ROUTER} dev lan1" in lab.b.namespace.run("ip", "route")
     lab.b.namespace.ip("addr del 192.0.2.77/24 dev lan1")
@@ -148,9 +148,9 @@ def test_ports_with_different_names_are_reported_and_not_filled_in(lab: Lab) -> 
             f"link set {name} up",
             f"addr add {address} dev {name}",
         )
-    told = lab.a.cli("network", "fetch-interfaces")
-    assert told["filled"] == {"lan0": ["10.0.0.2/24", "fd00:0:0:1::2/64"]}
-    assert told["unmatched"] == [
+    reply = lab.a.cli("network", "fetch-interfaces")
+    assert reply["filled"] == {"lan0": ["10.0.0.2/24", "fd00:0:0:1::2/64"]}
+    assert reply["unmatched"] == [
         "dmz0 is only on this gateway.",
         "dmz1 is only on the other gateway, or has no address here.",
     ]

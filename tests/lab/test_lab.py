@@ -51,9 +51,9 @@ def leftovers(name: str, directory: Path) -> list[str]:
 
 
 def has_carrier(gateway: Gateway, port: str) -> bool:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
-    assert "UP" in found["flags"], "pulling a cable sets no port administratively down"
-    return "LOWER_UP" in found["flags"]
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
+    assert "UP" in link["flags"], "pulling a cable sets no port administratively down"
+    return "LOWER_UP" in link["flags"]
 
 
 def reaches(lab: Lab, address: str, within_s: float = TIMEOUT_S) -> bool:
@@ -80,8 +80,8 @@ def packets(namespace: Namespace, port: str, direction: str) -> int:
 
 
 def mac_of(gateway: Gateway) -> str:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
-    return str(found["address"])
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
+    return str(link["address"])
 
 
 # What it is made of
@@ -139,14 +139,14 @@ def test_the_gateways_reach_each_other_over_both_cables(lab: Lab, address: str) 
 
 def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(lab: Lab) -> None:
     show = "grep -E '^(Uid|Cap)' /proc/self/status; cat /proc/sys/kernel/random/boot_id"
-    seen = []
+    samples = []
     for gateway in lab.gateways:
         command = gateway._command(AGENT_UID, AGENT_CAPABILITIES, "sh", "-c", show)
         *status, boot_id = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
         assert status[0].split() == ["Uid:", *[str(AGENT_UID)] * 4]
         assert {line.split()[1] for line in status[1:]} == {f"{(1 << 12) | (1 << 13):016x}"}
-        seen.append(boot_id)
-    assert len({*seen, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
+        samples.append(boot_id)
+    assert len({*samples, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
 
 
 def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab: Lab) -> None:

@@ -38,10 +38,10 @@ def lab() -> Iterator[Lab]:
 
 def edit(gateway: Gateway, change: Change) -> dict[str, Any]:
     """Edit the settings on a gateway and save them there."""
-    found = gateway.call("settings")
-    settings = copy.deepcopy(found["settings"])
+    current = gateway.call("settings")
+    settings = copy.deepcopy(current["settings"])
     change(settings)
-    return gateway.call("propose", settings=settings, base_revision=found["revision"])
+    return gateway.call("propose", settings=settings, base_revision=current["revision"])
 
 
 def link(kind: str, address: str, port: str) -> Change:
@@ -104,9 +104,9 @@ def in_step(lab: Lab) -> None:
     """Wait until both have the same settings in force, all their paths work, and the data is in order."""
 
     def done() -> bool:
-        seen = [gateway.call("status") for gateway in lab.gateways]
-        return len({(each["cluster"]["revision"], each["cluster"]["pending"]) for each in seen}) == 1 and all(
-            path["state"] == "up" for each in seen for path in each["paths"]
+        statuses = [gateway.call("status") for gateway in lab.gateways]
+        return len({(each["cluster"]["revision"], each["cluster"]["pending"]) for each in statuses}) == 1 and all(
+            path["state"] == "up" for each in statuses for path in each["paths"]
         )
 
     wait_until(done, lambda: str([gateway.call("status")["paths"] for gateway in lab.gateways]))
@@ -157,7 +157,7 @@ def test_replication_continues_after_link_addresses_change(lab: Lab) -> None:
         with nothing_moves(lab, active, kept=(lab.virtual_ip, lab.virtual_ip6)):
             assert edit(where, change)["delivered"]
             in_step(lab)
-            sync = next(one for one in active.call("settings")["settings"]["links"] if one["kind"] == "sync")
+            sync = next(link for link in active.call("settings")["settings"]["links"] if link["kind"] == "sync")
             host = sync["ends"][active.call("status")["node"]["id"]]["address"].split("/")[0]
             wait_until(lambda host=host: data_host(other) == host, lambda: data_host(other))  # type: ignore[misc]
 

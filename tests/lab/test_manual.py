@@ -82,12 +82,12 @@ def test_the_cluster_module_creates_a_high_available_redundant_system(pair: Pair
 
 def test_both_systems_need_to_be_in_a_healthy_state(pair: Pair) -> None:
     """Both systems need to be in a healthy state when forming them into a cluster."""
-    seen = pair.forming
-    assert seen.ill.status == 422
-    assert "Gateway B: PostgreSQL cannot be reached" in seen.ill.text
-    assert "Nothing was changed yet." in seen.ill.text
-    assert seen.refused == {"a": "active", "b": "standalone"}
-    assert "This gateway has joined the cluster of Gateway A." in seen.joined.text
+    forming = pair.forming
+    assert forming.ill.status == 422
+    assert "Gateway B: PostgreSQL cannot be reached" in forming.ill.text
+    assert "Nothing was changed yet." in forming.ill.text
+    assert forming.refused == {"a": "active", "b": "standalone"}
+    assert "This gateway has joined the cluster of Gateway A." in forming.joined.text
 
 
 # Firewall
@@ -96,11 +96,11 @@ def test_both_systems_need_to_be_in_a_healthy_state(pair: Pair) -> None:
 def test_we_need_to_open_a_few_ports_on_the_firewall(pair: Pair) -> None:
     """In order to properly function we need to open a few ports on the firewall for the other HSMX machine to
     access."""
-    seen = pair.forming.closed
-    assert seen.status == 422
-    assert "Nothing was changed yet." in seen.text
+    closed = pair.forming.closed
+    assert closed.status == 422
+    assert "Nothing was changed yet." in closed.text
     for port in ("TCP port 873", "TCP port 5432", "UDP port 5555"):
-        assert f"{port}" in seen.text, seen.text
+        assert f"{port}" in closed.text, closed.text
     assert pair.forming.joined.status == 200, "the same settings, and the ports are open"
     for gateway in pair.both():
         assert "✓ The cluster's TCP/UDP ports are open in both directions" in pair.check(gateway)
@@ -162,13 +162,13 @@ def test_default_firewall_configuration_with_added_cluster_rules(pair: Pair) -> 
     added = {"before 5.2.03": ("873", "22"), "5.2.03 and later": ("22", "873")}
     for part in pair.forming.rules.all("details"):
         title = next(part.all("summary")).text
-        (own, other) = next(ports for words, ports in added.items() if words in title)
-        shown = [[cell.text for cell in row.all("td")] for row in part.all("tr")][1:]
-        assert {(row[1], row[2]) for row in shown if "not added yet" not in row[4]} == default
-        new = {(row[1], row[2]) for row in shown if "not added yet" in row[4]}
+        (own, other) = next(ports for heading, ports in added.items() if heading in title)
+        cells = [[cell.text for cell in row.all("td")] for row in part.all("tr")][1:]
+        assert {(row[1], row[2]) for row in cells if "not added yet" not in row[4]} == default
+        new = {(row[1], row[2]) for row in cells if "not added yet" in row[4]}
         assert new == {("tcp", "80"), ("tcp", own), ("tcp", "5432"), ("udp", "5555")}
         assert ("tcp", other) not in new
-        added = {words: ports for words, ports in added.items() if words not in title}
+        added = {heading: ports for heading, ports in added.items() if heading not in title}
     assert not added
 
 
@@ -204,9 +204,9 @@ def test_enabling_cluster_mode_is_straight_forward(pair: Pair) -> None:
         page = pair.open(gateway)
         (tick,) = [each for each in page.all("input") if each["name"] == "enabled"]
         assert "checked" in tick.attributes
-        asked = page.press("Save", enabled=False)
-        assert asked.url.endswith("/leave")
-        assert "Leave the cluster?" in asked.text
+        confirmation = page.press("Save", enabled=False)
+        assert confirmation.url.endswith("/leave")
+        assert "Leave the cluster?" in confirmation.text
     pair.both()
 
 
@@ -214,7 +214,7 @@ def test_browse_to_network_cluster_settings(pair: Pair) -> None:
     """Browse to Network / Cluster settings."""
     for visitor in (*pair.visitors.values(), Visitor(pair.lab.client, VIRTUAL_IP)):
         page = visitor.open("/")
-        (group,) = [each for each in page.all("div") if [one.text for one in each.all("h2")] == ["Network"]]
+        (group,) = [each for each in page.all("div") if [heading.text for heading in each.all("h2")] == ["Network"]]
         assert "Cluster settings" in [each.text for each in group.all("a")]
         page = page.follow("Cluster settings")
         assert page.url.endswith(CLUSTER)
@@ -246,10 +246,10 @@ def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
 def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:
     """Specify the IP / sub-net and network port where this needs to be applied to."""
     active, passive = pair.both()
-    for wrong, words in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
+    for wrong, expected in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
         page = pair.open(active).press("Save", vip0_address=wrong)
         assert page.status == 422
-        assert words in page.text
+        assert expected in page.text
         assert page.value("vip0-address") == wrong
     assert "lan0" in page.offered("vip0-port")
     assert page.press("Save", vip0_address=f"{VIRTUAL_IP}/24", vip0_port="").status == 422
@@ -290,11 +290,13 @@ def test_typically_a_dedicated_network_port_is_used(pair: Pair) -> None:
     """Typically a dedicated network port is used to interconnect clustered HSMX machines."""
     active, passive = pair.both()
     for gateway in (active, passive):
-        assert {one for one in on_port(gateway, "sync0") if not one.startswith("fe80")} == {gateway.address("sync0")}
+        assert {address for address in on_port(gateway, "sync0") if not address.startswith("fe80")} == {
+            gateway.address("sync0")
+        }
     pair.lab.faults.pull(passive, "lan")
     try:
-        seen = {"sync": "up", "backup": "up", "service": "down"}
-        wait_until(lambda: check.states(active) == seen, lambda: str(check.states(active)))
+        expected = {"sync": "up", "backup": "up", "service": "down"}
+        wait_until(lambda: check.states(active) == expected, lambda: str(check.states(active)))
         with connect(active) as connection:
             number = sell(connection)
         assert number in vouchers(passive), "confirmed by both, without the guests' network"
@@ -351,9 +353,9 @@ def test_network_interface_the_entire_network_configuration_is_shared(pair: Pair
     wait_until(lambda: f"{GUESTS}/16" in on_port(active, "lan1"))
     wait_until(lambda: "10.77.0.0/16 via 10.6.0.9" in active.namespace.run("ip", "route"))
     for gateway in (active, passive):
-        shown = pair.open(gateway, NETWORKS).text
-        assert f"{GUESTS}/16" in shown
-        assert "10.77.0.0/16" in shown
+        text = pair.open(gateway, NETWORKS).text
+        assert f"{GUESTS}/16" in text
+        assert "10.77.0.0/16" in text
     assert active.call("settings")["settings"] == passive.call("settings")["settings"]
 
 
@@ -423,7 +425,7 @@ def test_a_small_icon_will_try_to_get_the_information_only_when_interface_names_
         assert "Filled in:" in page.text
         assert "Nothing is saved yet." in page.text
         filled = {page.value(f"interfaces-{row}-port"): page.value(f"interfaces-{row}-other") for row in range(2)}
-        assert set(filled["lan0"].split()) == {one for one in on_port(passive, "lan0") if "fe80" not in one}
+        assert set(filled["lan0"].split()) == {address for address in on_port(passive, "lan0") if "fe80" not in address}
         assert filled["dmz0"] == ""
         assert "dmz0 is only on this gateway." in page.text
         assert "dmz1 is only on the other gateway, or has no address here." in page.text
@@ -441,18 +443,18 @@ def test_what_is_synchronized(pair: Pair) -> None:
     assert "Every write is confirmed by both gateways." in pair.open(active).text
     assert f"This gateway replicates from {name(active)}" in pair.open(passive).text
     with connect(active) as connection:
-        found = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
+        rows = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
     for gateway in (active, passive):
         page = pair.open(gateway, f"{CLUSTER}quarantine").follow("What is shared")
-        assert {f"public.{table}" for (table,) in found} <= {each.text for each in page.all("h2")}
+        assert {f"public.{table}" for (table,) in rows} <= {each.text for each in page.all("h2")}
 
 
 def test_everything_is_shared_between_two_clustered_machines_except(pair: Pair) -> None:
     """Everything is shared between two clustered HSMX machines except:"""
     active, passive = pair.both()
-    found = fields(active)
-    shared = {one.table: one for one in found if one.kind in ("shared", "bulk")}
-    assert {one.table for one in found} - set(shared) == LOCAL
+    all_fields = fields(active)
+    shared = {field.table: field for field in all_fields if field.kind in ("shared", "bulk")}
+    assert {field.table for field in all_fields} - set(shared) == LOCAL
     for field in shared.values():
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             field.change(passive)
@@ -549,7 +551,7 @@ def test_once_the_machine_accepted_his_certificate_make_your_cluster_fail_over(r
     assert (renewal.too_early, renewal.offered) == (False, True)
     assert renewal.active[1] is renewal.first
     assert all(valid for _, valid in renewal.guests)
-    at_the_virtual_ip = list(dict.fromkeys(one for one, _ in renewal.guests))
+    at_the_virtual_ip = list(dict.fromkeys(fingerprint for fingerprint, _ in renewal.guests))
     assert at_the_virtual_ip == [renewal.old[renewal.second.name], renewal.new[renewal.first.name]]
 
 

@@ -80,11 +80,11 @@ def handed_over(active: Gateway) -> bool:
 
 def advises(gateway: Gateway, key: str, remedy: str) -> bool:
     """Return whether a gateway shows an alarm with this remedy."""
-    return key in (shown := alarms(gateway)) and remedy in shown[key]["remedy"]
+    return key in (raised := alarms(gateway)) and remedy in raised[key]["remedy"]
 
 
 def described(lab: Lab) -> Callable[[], str]:
-    return lambda: f"{[(one.call('status')['data'], alarms(one)) for one in lab.gateways]}"
+    return lambda: f"{[(gateway.call('status')['data'], alarms(gateway)) for gateway in lab.gateways]}"
 
 
 def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(unformed: Lab) -> None:
@@ -116,9 +116,9 @@ def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(
 
 @pytest.fixture
 def active(unformed: Lab) -> Gateway:
-    found = wait_for_roles(unformed)
-    wait_until(lambda: synchronous(found), described(unformed))
-    return found
+    current_active = wait_for_roles(unformed)
+    wait_until(lambda: synchronous(current_active), described(unformed))
+    return current_active
 
 
 def test_migrating_the_passive_gateway_first_keeps_commits_synchronous(

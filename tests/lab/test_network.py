@@ -45,7 +45,7 @@ def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
 
 def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60) -> AddressLease:
     wanted = [ip_interface(f"{V4}/24"), ip_interface(f"{V6}/64")]
-    return AddressLease(requests, [placed(one, ports["lan0"]) for one in wanted], lease_s)
+    return AddressLease(requests, [placed(address, ports["lan0"]) for address in wanted], lease_s)
 
 
 @contextmanager
@@ -243,7 +243,7 @@ def test_carrier_and_address_events_are_heard(lab: Lab) -> None:
         kinds: list[int] = []
 
         def heard(kind: int) -> bool:
-            kinds.extend(found for found, _sequence, _body in monitor.receive())
+            kinds.extend(kind for kind, _sequence, _body in monitor.receive())
             return kinds.count(kind) >= 2
 
         lease.hold()

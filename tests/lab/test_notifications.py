@@ -30,7 +30,7 @@ class Monitor:
         self.signed: list[bool] = []
 
     def count(self, state: str, key: str) -> int:
-        return sum((one["state"], one["key"]) == (state, key) for one in self.news)
+        return sum((notice["state"], notice["key"]) == (state, key) for notice in self.news)
 
     def take(self, headers: Any, body: bytes) -> None:
         expected = hmac.new(KEY.encode(), headers["X-HSMX-Timestamp"].encode() + b"." + body, hashlib.sha256)
@@ -79,10 +79,10 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         stack.enter_context(monitor.listening(lab.client, 8080))
         active = lab.a
         survivor = lab.b
-        held = active.call("settings")
+        current = active.call("settings")
         target = Target("noc", "webhook", "http://10.0.0.50:8080/alarms", password=KEY)
-        wanted = {**held["settings"], "notify": [target.as_dict()]}
-        active.call("propose", settings=wanted, base_revision=held["revision"])
+        wanted = {**current["settings"], "notify": [target.as_dict()]}
+        active.call("propose", settings=wanted, base_revision=current["revision"])
         assert active.cli("notify", "test", "noc")["answer"] == "10.0.0.50 answered 204 No Content"
         wait_until(lambda: told_by(survivor) == "forwarded to the active gateway", lambda: told_by(survivor))
         lab.faults.power_off(active)
@@ -93,6 +93,8 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         lab.faults.power_on(active)
         wait_for_roles(lab, active=survivor)
         wait_until(lambda: told_by(active) == "forwarded to the active gateway", lambda: told_by(active))
-    happened = Counter((one["state"], one["key"], one["gateway"]) for one in monitor.news if one["state"] != "test")
+    happened = Counter(
+        (notice["state"], notice["key"], notice["gateway"]) for notice in monitor.news if notice["state"] != "test"
+    )
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened

@@ -43,25 +43,25 @@ def dropping(lab: Lab, what: str, *ports: str) -> Iterator[None]:
 
 
 def holes(gateway: Gateway) -> dict[str, str]:
-    found = gateway.call("status")["alarms"]
-    return {one["key"].removeprefix("mtu_"): one["text"] for one in found if one["key"].startswith("mtu_")}
+    alarms = gateway.call("status")["alarms"]
+    return {alarm["key"].removeprefix("mtu_"): alarm["text"] for alarm in alarms if alarm["key"].startswith("mtu_")}
 
 
 def wait_for_holes(lab: Lab, *names: str) -> dict[str, str]:
     def named() -> bool:
         for gateway in lab.gateways:
             gateway.call("preflight")  # it measures at once
-        return all(set(holes(one)) == set(names) for one in lab.gateways)
+        return all(set(holes(gateway)) == set(names) for gateway in lab.gateways)
 
-    wait_until(named, lambda: str([holes(one) for one in lab.gateways]))
+    wait_until(named, lambda: str([holes(gateway) for gateway in lab.gateways]))
     return holes(lab.a)
 
 
 def edit(gateway: Gateway) -> bool:
     """Change the settings; return whether the other gateway has them at once."""
-    held = gateway.call("settings")
-    held["settings"]["advanced"]["boot_hold_s"] += 1
-    return bool(gateway.call("propose", settings=held["settings"], base_revision=held["revision"])["delivered"])
+    current = gateway.call("settings")
+    current["settings"]["advanced"]["boot_hold_s"] += 1
+    return bool(gateway.call("propose", settings=current["settings"], base_revision=current["revision"])["delivered"])
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +71,10 @@ def lab() -> Iterator[Lab]:
         jumbo(lab)
         lab.a.web_address = lab.b.web_address = "[::]:80"
         lab.start()
-        a, b = ([*ends(lab, one)[:2], "--backup", f"fd00:98::{n}/64@backup0"] for n, one in enumerate(lab.gateways, 1))
+        a, b = (
+            [*ends(lab, gateway)[:2], "--backup", f"fd00:98::{n}/64@backup0"]
+            for n, gateway in enumerate(lab.gateways, 1)
+        )
         with dropping(lab, "meta length > 1000", *BOTH_WAYS):
             code = lab.a.cli("create", "--virtual-ip", f"{lab.virtual_ip}/24@lan0", *a)["code"]
             lab.b.cli("join", "10.99.0.1", code, *b)
@@ -86,14 +89,14 @@ def test_an_mtu_black_hole_raises_an_alarm_until_it_is_fixed(lab: Lab) -> None:
         dropping(lab, "meta length > 1499", "backup-a"),
         dropping(lab, "meta length > 1400", "lan-b"),
     ):
-        found = wait_for_holes(lab, "sync", "backup", "lan0 (Ethernet)")
+        holes_found = wait_for_holes(lab, "sync", "backup", "lan0 (Ethernet)")
         edit(lab.a)
         wait_until(lambda: lab.a.call("settings")["revision"] == lab.b.call("settings")["revision"])
-    assert "packets of 9000 bytes do not" in found["sync"]
-    assert found["backup"].endswith(
+    assert "packets of 9000 bytes do not" in holes_found["sync"]
+    assert holes_found["backup"].endswith(
         "gateway-a to gateway-b, packets of 1492 bytes arrive, but packets of 1500 bytes do not."
     )
-    assert "(Ethernet). From gateway-b to gateway-a, packets of 1400 bytes arrive" in found["lan0 (Ethernet)"]
+    assert "(Ethernet). From gateway-b to gateway-a, packets of 1400 bytes arrive" in holes_found["lan0 (Ethernet)"]
     wait_for_holes(lab)
     assert not lab.a.call("status")["counters"][DropReason.MALFORMED.value], "the heartbeat hears no probe"
 
@@ -118,8 +121,8 @@ def test_a_peer_request_uses_another_link_when_tcp_stalls(lab: Lab, author: str,
 def test_settings_that_do_not_arrive_are_an_alarm(lab: Lab) -> None:
     with dropping(lab, "tcp dport 80 meta length > 100", *BOTH_WAYS, "backup-a", "backup-b"):
         assert not edit(lab.a)
-        wait_until(lambda: all("settings_undelivered" in alarms(one) for one in lab.gateways), timeout_s=180)
-    wait_until(lambda: not any("settings_undelivered" in alarms(one) for one in lab.gateways))
+        wait_until(lambda: all("settings_undelivered" in alarms(gateway) for gateway in lab.gateways), timeout_s=180)
+    wait_until(lambda: not any("settings_undelivered" in alarms(gateway) for gateway in lab.gateways))
 
 
 @pytest.mark.thorough

@@ -47,8 +47,8 @@ def watch(lab: Lab, provider: Concentrator) -> Iterator[PPPoEWatch]:
 
 
 def propose(lab: Lab, connections: list[dict[str, Any]]) -> None:
-    held = lab.a.call("settings")
-    lab.a.call("propose", settings={**held["settings"], "pppoe": connections}, base_revision=held["revision"])
+    current = lab.a.call("settings")
+    lab.a.call("propose", settings={**current["settings"], "pppoe": connections}, base_revision=current["revision"])
 
 
 def shown(gateway: Gateway) -> dict[str, Any]:
@@ -80,8 +80,8 @@ def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     wait(lambda: shown(active)["state"] == "up", "it is not shown")
     wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
     for gateway in lab.gateways:
-        told = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
-        assert "secret" not in told + gateway.log("agent")
+        output = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
+        assert "secret" not in output + gateway.log("agent")
         assert not list((gateway.state / "pppoe").glob("*"))
 
 

@@ -96,26 +96,27 @@ def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, add
 
 def test_the_uplink_is_tried_through_the_guests_nat(wires: Lab) -> None:
     a = wires.a.namespace
-    asked = ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
+    question = ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
     with contextlib.closing(Internet(wires)):
-        finds("[upstream]", a, guest_checks.uplink, *asked)
+        finds("[upstream]", a, guest_checks.uplink, *question)
         a.ip(f"addr add {wires.wan_ip}/24 dev wan0", f"route add default via {wires.wan_router}")
-        finds("served", a, guest_checks.uplink, *asked)
+        finds("served", a, guest_checks.uplink, *question)
         finds("served", a, guest_checks.portal, wires.outside, 80, "/100000")
         finds("refused", a, guest_checks.portal, wires.outside, 81, "/")
         a.run("nft", "flush ruleset")
-        finds("NAT or a route is wrong. [here]", a, guest_checks.uplink, *asked)
+        finds("NAT or a route is wrong. [here]", a, guest_checks.uplink, *question)
         a.sysctl({"net/ipv4/ip_forward": 0})
-        finds("does not forward", a, guest_checks.uplink, *asked)
+        finds("does not forward", a, guest_checks.uplink, *question)
 
 
 def test_only_a_neighbour_probes_over_the_network(wires: Lab) -> None:
     wires.b.namespace.ip("route add 10.5.0.0/16 via 10.0.0.1")
     with wires.b.namespace.entered():
-        found = [
-            guest_checks.own_address_beside(one, "lan0") for one in ("10.0.0.9", "fd00:0:0:1::9", "10.5.0.1", "fd05::1")
+        results = [
+            guest_checks.own_address_beside(address, "lan0")
+            for address in ("10.0.0.9", "fd00:0:0:1::9", "10.5.0.1", "fd05::1")
         ]
         assert guest_checks.answers_ping("10.0.0.1", 60)
         assert guest_checks.answers_ping("fd00:0:0:1::1", 60)
         assert not guest_checks.answers_ping("10.0.0.9", 0.1)
-    assert found == ["10.0.0.2", "fd00:0:0:1::2", "", ""]
+    assert results == ["10.0.0.2", "fd00:0:0:1::2", "", ""]

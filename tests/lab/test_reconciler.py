@@ -40,8 +40,8 @@ class Machine:
         self.reconciler = Reconciler(self.requests, self.lease, writer)
 
     def addresses(self, port="guests"):
-        (found,) = json.loads(self.run("ip", "-j", "addr", "show", port))
-        return [f"{held['local']}/{held['prefixlen']}" for held in found["addr_info"] if held["scope"] == "global"]
+        (link,) = json.loads(self.run("ip", "-j", "addr", "show", port))
+        return [f"{entry['local']}/{entry['prefixlen']}" for entry in link["addr_info"] if entry["scope"] == "global"]
 
     def route_to(self, address):
         return self.requests.route_to(ip_address(address).packed)

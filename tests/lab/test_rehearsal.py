@@ -58,8 +58,8 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
         print(
             f"sheet (agent: {move['took_ms']} ms):",
             *(
-                f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
-                for one in move["outages"]
+                f"{outage['address']} {outage['ms']} ± {outage['resolution_ms']} ms by {outage['method']};"
+                for outage in move["outages"]
             ),
         )
     assert sheet["result"] == "passed", f"{sheet['failed_step']}: {sheet['cause']}"
@@ -84,7 +84,7 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
         sell(connection)
     sheet = rehearse_while_pinging(lab)
     for move in sheet["moves"]:
-        assert [(one["address"], one["ended"]) for one in move["outages"] if one["ms"] is not None] == [
+        assert [(outage["address"], outage["ended"]) for outage in move["outages"] if outage["ms"] is not None] == [
             (lab.virtual_ip, True),
             (lab.virtual_ip6, True),
         ]
@@ -106,7 +106,7 @@ def test_arp_and_neighbour_discovery_stand_in_for_pings_that_a_firewall_drops(la
     rules = "icmp type echo-request ip saddr { 10.0.0.1, 10.0.0.2 } drop; icmpv6 type echo-request"
     with dropping(lab.a, rules), dropping(lab.b, rules):
         sheet = rehearse_while_pinging(lab)
-    assert {one["method"] for move in sheet["moves"] for one in move["outages"]} == {"neighbour"}
+    assert {outage["method"] for move in sheet["moves"] for outage in move["outages"]} == {"neighbour"}
 
 
 @pytest.mark.thorough
@@ -145,7 +145,7 @@ def test_the_weekly_window_starts_a_rehearsal(lab: Lab) -> None:
     in_order(lab)
     active = ready(lab)
     lab.other(active).cli("rehearsal", "allow", *time.strftime("%A %H:%M", time.gmtime()).split(), "--zone", "UTC")
-    wait_until(lambda: any(one["weekly"] for one in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)
+    wait_until(lambda: any(sheet["weekly"] for sheet in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)
     assert ended(active)["result"] == "passed"
 
 
@@ -156,7 +156,7 @@ def test_a_virtual_mac_is_measured() -> None:
         lab.start()
         form(lab, "--boot-hold-s", "1")
         sheet = rehearse_while_pinging(lab)
-    assert all(one["ms"] is not None for move in sheet["moves"] for one in move["outages"])
+    assert all(outage["ms"] is not None for move in sheet["moves"] for outage in move["outages"])
 
 
 @pytest.mark.thorough

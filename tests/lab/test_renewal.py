@@ -45,7 +45,7 @@ def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
         def shown(gateway: Gateway) -> str:
             return fingerprint(read(lab.client, addresses[gateway]))
 
-        wait_until(lambda: all(one.call("renewal_look") for one in lab.gateways))
+        wait_until(lambda: all(gateway.call("renewal_look") for gateway in lab.gateways))
         old = {gateway: shown(gateway) for gateway in lab.gateways}
         with Visitor(lab.client, lab.virtual_ip) as visitor:
             assert a.cli("renewal", "begin", "certificate")["first"] == b.node_name
@@ -79,10 +79,14 @@ def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
             for gateway in lab.gateways:
                 wait_until(lambda: gateway.call("renewal")["finished"], lambda: f"{gateway.call('renewal')}")  # noqa: B023
             assert {gateway: shown(gateway) for gateway in lab.gateways} == new
-            told = {one["name"]: one["certificate"]["fingerprint"] for one in a.call("renewal")["gateways"]}
-            assert told == {gateway.node_name: new[gateway] for gateway in lab.gateways}
+            fingerprints = {
+                gateway["name"]: gateway["certificate"]["fingerprint"] for gateway in a.call("renewal")["gateways"]
+            }
+            assert fingerprints == {gateway.node_name: new[gateway] for gateway in lab.gateways}
             a.call("renewal_end")
             assert b.call("renewal")["kind"] is None
     assert visitor.seen
     assert all(valid for _, valid in visitor.seen)
-    assert list(dict.fromkeys(shown for shown, _ in visitor.seen)) == [old[a], new[b]], "one move, to the new one"
+    assert list(dict.fromkeys(fingerprint for fingerprint, _ in visitor.seen)) == [old[a], new[b]], (
+        "one move, to the new one"
+    )

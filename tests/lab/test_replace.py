@@ -67,7 +67,7 @@ def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) ->
     (row,) = [row for row in lab.a.cli("database", "quarantine")["rows"] if row["table_name"] == "voucher"]
     assert row["key"]["id"] == str(missed)
     assert missed not in vouchers(lab.b)
-    wait_until(lambda: any(one["waiting"] for one in lab.b.call("status")["data"]["quarantine"]))
+    wait_until(lambda: any(quarantine["waiting"] for quarantine in lab.b.call("status")["data"]["quarantine"]))
     node = lab.a.call("status")["node"]["id"]
     assert lab.b.call("quarantine", node=node)["rows"][0]["text"] == row["text"], "seen from the other one, too"
     lab.b.call("reapply", row_id=row["id"], node=node)

@@ -103,7 +103,7 @@ def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab
     passive = lab.other(in_order(lab))
     agent = passive.agent
     assert agent is not None
-    thread = next(int(one.name) for one in Path(f"/proc/{agent.pid}/task").iterdir() if int(one.name) != agent.pid)
+    thread = next(int(task.name) for task in Path(f"/proc/{agent.pid}/task").iterdir() if int(task.name) != agent.pid)
     with service_manager(passive):
         assert ctypes.CDLL(None).tgkill(agent.pid, thread, signal.SIGTERM) == 0
         agent.wait(TIMEOUT_S)
@@ -174,7 +174,7 @@ def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab
         damaged.cli("agent", "repair", "--yes")
     assert damaged.role() == "standalone"
     assert other.role() == "active"
-    assert [one.name for one in damaged.state.glob("node.sqlite.damaged-*")]
+    assert [path.name for path in damaged.state.glob("node.sqlite.damaged-*")]
     with connect(other) as connection:
         sold = {sell(connection) for _ in range(5)}
     other.cli("replace")

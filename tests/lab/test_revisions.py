@@ -38,9 +38,9 @@ def firmwares() -> Iterator[Lab]:
 
 
 def move(gateway: Gateway, address: str, **how: int) -> dict[str, Any]:
-    held = gateway.call("settings")
-    held["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
-    return gateway.call("propose", settings=held["settings"], base_revision=held["revision"], **how)
+    current = gateway.call("settings")
+    current["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
+    return gateway.call("propose", settings=current["settings"], base_revision=current["revision"], **how)
 
 
 def users(gateway: Gateway, kind: str) -> list[str]:

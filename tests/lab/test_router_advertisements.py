@@ -42,8 +42,8 @@ def lab() -> Iterator[Lab]:
 
 def propose(lab: Lab, **changes: object) -> None:
     active = wait_for_roles(lab)
-    held = active.call("settings")
-    active.call("propose", settings={**held["settings"], **changes}, base_revision=held["revision"])
+    current = active.call("settings")
+    active.call("propose", settings={**current["settings"], **changes}, base_revision=current["revision"])
 
 
 def router(lab: Lab) -> str:
@@ -60,23 +60,23 @@ def own_address(lab: Lab) -> dict[str, Any]:
     """Return the address that the client has made itself; empty if it has none."""
     ports = json.loads(lab.client.run("ip", "-6", "-j", "addr", "show", "dev", "lan1", "scope", "global"))
     network = ip_interface(GUESTS["address"]).network
-    found = [one for port in ports for one in port.get("addr_info", ()) if "local" in one]
-    return next((one for one in found if ip_address(one["local"]) in network), {})
+    entries = [entry for port in ports for entry in port.get("addr_info", ()) if "local" in entry]
+    return next((entry for entry in entries if ip_address(entry["local"]) in network), {})
 
 
 @contextlib.contextmanager
 def watched(lab: Lab) -> Iterator[list[str]]:
     """What the client's kernel does to its default routes; filled at the end."""
-    found: list[str] = []
+    observed: list[str] = []
     with tempfile.TemporaryFile() as output:
         monitor = lab.client.popen("ip", "-6", "monitor", "route", output=output)
         try:
-            yield found
+            yield observed
         finally:
             monitor.terminate()
             monitor.wait()
             output.seek(0)
-            found += [line for line in output.read().decode().splitlines() if "default" in line]
+            observed += [line for line in output.read().decode().splitlines() if "default" in line]
 
 
 def test_a_guest_gets_an_ipv6_address_and_a_default_route(lab: Lab) -> None:
@@ -133,7 +133,7 @@ def test_a_router_solicitation_is_answered_and_a_foreign_router_reported(lab: La
     wait_until(lambda: status(active)["last_s"] > FIRST_INTERVAL_S + 1)  # from now on nothing comes by itself
     lab.client.run("ip", "-6", "route", "del", "default")
     (port,) = json.loads(lab.client.run("ip", "-6", "-j", "addr", "show", "dev", "lan1", "scope", "link"))
-    own = next(IPv6Address(one["local"]) for one in port["addr_info"] if "local" in one)
+    own = next(IPv6Address(entry["local"]) for entry in port["addr_info"] if "local" in entry)
     with lab.client.entered(), contextlib.closing(AdvertisingSocket()) as wire:
         index = socket.if_nametoindex("lan1")
         assert not wire.send(SOLICITATION, own, index)
@@ -165,5 +165,5 @@ def test_the_last_gateway_withdraws_its_router_advertisement_when_it_stops(lab: 
 
 
 def status(gateway: Gateway) -> dict[str, Any]:
-    (found,) = gateway.call("status")["router_advertisements"]
-    return dict(found)
+    (advertisement,) = gateway.call("status")["router_advertisements"]
+    return dict(advertisement)

@@ -59,15 +59,17 @@ class Pair:
 
     def notes(self, since: int = 0) -> list[Noted]:
         lines = self.record.read_text().splitlines()[since:]
-        return [Noted(name[-1], what, there == "1") for name, what, there in (line.split() for line in lines)]
+        return [Noted(name[-1], what, detail == "1") for name, what, detail in (line.split() for line in lines)]
 
     def mark(self) -> int:
         return len(self.record.read_text().splitlines())
 
     def wait_for(self, gateway: str, what: str, since: int, seconds: float = 15) -> None:
-        found = within(seconds, lambda: any((one.gateway, one.what) == (gateway, what) for one in self.notes(since)))
-        logs = "\n".join(one.log("agent")[-1500:] for one in self.lab.gateways)
-        assert found, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
+        happened = within(
+            seconds, lambda: any((note.gateway, note.what) == (gateway, what) for note in self.notes(since))
+        )
+        logs = "\n".join(gateway.log("agent")[-1500:] for gateway in self.lab.gateways)
+        assert happened, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
 
 
 def services(directory: Path) -> list[dict[str, Any]]:
@@ -131,8 +133,8 @@ def pair(formed: Pair) -> Pair:
 
 
 def hooks_ready(gateway: Gateway) -> bool:
-    found = shown(gateway)
-    return bool(found and found["hooks"] and found["hooks_ready"])
+    status = shown(gateway)
+    return bool(status and status["hooks"] and status["hooks_ready"])
 
 
 def shown(gateway: Gateway) -> Any:
@@ -140,7 +142,7 @@ def shown(gateway: Gateway) -> Any:
 
 
 def running(gateway: Gateway) -> set[str]:
-    return {one["name"] for one in (shown(gateway) or {"services": ()})["services"] if one["runs"]}
+    return {service["name"] for service in (shown(gateway) or {"services": ()})["services"] if service["runs"]}
 
 
 def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
@@ -153,8 +155,10 @@ def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair
         former.call("failover")
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
-        found = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
-        if not any(event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in found):
+        events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
+        if not any(
+            event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
+        ):
             break
     else:
         pytest.fail("The addresses never waited long enough")
@@ -164,7 +168,9 @@ def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair
         pair.wait_for(former.name, what, since)
     term = other.call("status")["node"]["term"]
     last = f"python:after_active:active:{term}:0"
-    assert within(15, lambda: [one.what for one in pair.notes(since)].count(last) == 2), "one crashes, not the next one"
+    assert within(15, lambda: [note.what for note in pair.notes(since)].count(last) == 2), (
+        "one crashes, not the next one"
+    )
     notes = pair.notes(since)
 
     def at(gateway: Gateway, what: str, address: bool) -> int:
@@ -207,11 +213,11 @@ def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
             pair.wait_for(other.name, what, since)
         notes = pair.notes(since)
         for name in ("radius", "dhcp"):
-            assert not [one for one in notes if one.what == f"{name}-up-twice"], notes
+            assert not [note for note in notes if note.what == f"{name}-up-twice"], notes
             assert notes.index(Noted(former.name, f"{name}-down", True)) < notes.index(
-                next(one for one in notes if (one.gateway, one.what) == (other.name, f"{name}-up-alone"))
+                next(note for note in notes if (note.gateway, note.what) == (other.name, f"{name}-up-alone"))
             )
-        leases = [one.gateway for one in notes if one.what.startswith("leases")]
+        leases = [note.gateway for note in notes if note.what.startswith("leases")]
         assert set(leases[:-1]) == {former.name} and leases[-1] == other.name, notes
     finally:
         if number is signal.SIGSTOP:

@@ -58,8 +58,8 @@ def watching(lab: Lab) -> Iterator[Callable[[float], None]]:
 
 
 def propose(lab: Lab, **changes: object) -> dict[str, object]:
-    held = lab.a.call("settings")
-    return lab.a.call("propose", settings={**held["settings"], **changes}, base_revision=held["revision"])
+    current = lab.a.call("settings")
+    return lab.a.call("propose", settings={**current["settings"], **changes}, base_revision=current["revision"])
 
 
 def held(gateway: Gateway) -> list[str]:
@@ -241,7 +241,7 @@ def test_addresses_in_use_by_a_client_are_refused_on_their_form_rows(lab: Lab) -
     rows = [{"address": address, "port": "lan0"} for address in (f"{free}/32", f"{used}/32", f"{used6}/128")]
     with pytest.raises(ChecksFailed) as failed:
         propose(lab, aliases=[*SHARED["aliases"], *rows])
-    assert [(one.key, one.field) for one in failed.value.findings] == [
+    assert [(finding.key, finding.field) for finding in failed.value.findings] == [
         ("address_in_use", "aliases.3.address"),
         ("address_in_use", "aliases.4.address"),
     ]

@@ -87,7 +87,7 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
         until = time.monotonic()
         ping_ms = pinger.outage_ms(at, until - at)
         overlap_ms = watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip)
-        sales = [one for one in seller.sales() if one.answered > at]
+        sales = [sale for sale in seller.sales() if sale.answered > at]
     assert in_order(lab) is lab.b
     same(lab.b, lab.a)
     assert stored(lab) == before
@@ -95,8 +95,8 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
     assert version not in map(version_of, lab.gateways)
     with connect(lab.a) as connection:
         notes = {note for (note,) in connection.execute("SELECT note FROM voucher").fetchall()}
-    lost = [one.name for one in sales if one.name not in notes]
-    gap_ms = 1000 * max(later.answered - one.answered for one, later in pairwise(sales))
+    lost = [sale.name for sale in sales if sale.name not in notes]
+    gap_ms = 1000 * max(later.answered - sale.answered for sale, later in pairwise(sales))
     print(
         f"{version}: upgraded in {until - at:.0f} s; longest outage: ping {ping_ms:.0f} ms, sales {gap_ms:.0f} ms; "
         f"two gateways on the address: {overlap_ms:.0f} ms; acknowledged sales: {len(sales)}, lost: {len(lost)}; "
@@ -126,7 +126,7 @@ def begin(lab: Lab) -> None:
     for gateway in lab.gateways:  # The firmware makes its tables at the first request.
         gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
     form(lab)
-    held = lab.a.call("settings")
+    current = lab.a.call("settings")
     more = {
         "networks": [
             {"address": "10.5.0.1/16", "port": "lan0", "name": "guests"},
@@ -136,7 +136,7 @@ def begin(lab: Lab) -> None:
         "notify": [Target("noc", "webhook", "http://10.0.0.50:8080/", password=KEY).as_dict()],
         "pppoe": [dict(vars(Connection("isp", "lan0", "user", "secret", enabled=False)))],
     }
-    lab.a.call("propose", settings={**held["settings"], **more}, base_revision=held["revision"])
+    lab.a.call("propose", settings={**current["settings"], **more}, base_revision=current["revision"])
     in_order(lab)
     portal = lab.b.files / "portal"
     wait_until(lambda: [path.name for path in portal.glob("only on ?")] == ["only on a"])
@@ -150,7 +150,7 @@ def both_write(lab: Lab) -> None:
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
     lab.faults.isolate()
-    wait_until(lambda: all(one.role() == "active" for one in lab.gateways))
+    wait_until(lambda: all(gateway.role() == "active" for gateway in lab.gateways))
     for gateway in lab.gateways:
         with connect(gateway) as connection:
             wait_until(lambda: writable(connection))
@@ -163,22 +163,24 @@ def both_write(lab: Lab) -> None:
 
 def stored(lab: Lab) -> dict[str, list[Any]]:
     """Return what the two gateways have stored, but for what changes all the time."""
-    found: dict[str, list[Any]] = {}
+    contents: dict[str, list[Any]] = {}
     for gateway in lab.gateways:
-        held = gateway.call("settings")
+        current = gateway.call("settings")
         for name, rows in {
-            "nodes": [held["node_id"]],
-            "settings": [(key, value) for key, value in held["settings"].items() if key != "aliases"],
+            "nodes": [current["node_id"]],
+            "settings": [(key, value) for key, value in current["settings"].items() if key != "aliases"],
             "quarantined rows": [  # these fields are not stored: each version derives them
                 row | {"label": "", "text": "", "transaction_changes": 0}
                 for row in gateway.call("quarantine", limit=50)["rows"]
             ],
-            "archived tables": [table["table"] for one in gateway.call("aside")["sets"] for table in one["listed"]],
+            "archived tables": [
+                table["table"] for archive in gateway.call("aside")["sets"] for table in archive["listed"]
+            ],
             "files": [(path.name, path.read_bytes()) for path in gateway.files.glob("portal/only on ?")],
             "kept files": [path.name for path in gateway.state.glob("files/aside/**/only on ?")],
         }.items():
-            found.setdefault(name, []).extend(rows)
-    return found
+            contents.setdefault(name, []).extend(rows)
+    return contents
 
 
 def record(lab: Lab) -> set[tuple[object, ...]]:
@@ -237,8 +239,8 @@ def install(gateway: Gateway, source: Path) -> None:
     """Replace the package, and have the agent, which is still the old one, start each of its processes anew."""
     Installation(gateway).install(source)
     assert gateway.agent is not None
-    found = subprocess.run(["pgrep", "-P", str(gateway.agent.pid)], capture_output=True, text=True, check=True)
-    for process in found.stdout.split():
+    result = subprocess.run(["pgrep", "-P", str(gateway.agent.pid)], capture_output=True, text=True, check=True)
+    for process in result.stdout.split():
         with suppress(ProcessLookupError):  # some end by themselves
             os.kill(int(process), signal.SIGKILL)
     wait_until(lambda: replicator_answers(gateway), lambda: gateway.log("agent")[-3000:])
@@ -285,9 +287,9 @@ def change_settings_on_both(lab: Lab) -> None:
 
 def change_settings(gateway: Gateway, other: Gateway) -> None:
     """Change the settings on a gateway, and look that the other one has them in force, too."""
-    held = gateway.call("settings")
-    aliases = held["settings"].get("aliases", [])
+    current = gateway.call("settings")
+    aliases = current["settings"].get("aliases", [])
     alias = {"address": f"10.0.0.{200 + len(aliases)}/32", "port": "lan0", "note": f"changed on {gateway.name}"}
-    wanted = {**held["settings"], "aliases": [*aliases, alias]}
-    gateway.call("propose", settings=wanted, base_revision=held["revision"])
+    wanted = {**current["settings"], "aliases": [*aliases, alias]}
+    gateway.call("propose", settings=wanted, base_revision=current["revision"])
     wait_until(lambda: alias in other.call("settings")["settings"].get("aliases", []))

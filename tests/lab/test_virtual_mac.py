@@ -23,8 +23,8 @@ from .hotel import wait_until
 
 
 def link(gateway: Gateway, name: str) -> dict[str, object]:
-    found: list[dict[str, object]] = json.loads(gateway.namespace.run("ip", "-d", "-j", "link", "show"))
-    return next((one for one in found if one["ifname"] == name), {})
+    data: list[dict[str, object]] = json.loads(gateway.namespace.run("ip", "-d", "-j", "link", "show"))
+    return next((link for link in data if link["ifname"] == name), {})
 
 
 def test_virtual_mac_devices_have_stable_names_and_macs() -> None:
@@ -67,7 +67,7 @@ def test_a_route_goes_by_the_device_that_has_the_routers_network() -> None:
     settings = Settings(
         "c" * 32,
         (Node("a" * 32, "A"),),
-        tuple(VirtualIP(ip_interface(one), "lan0", virtual_mac=True) for one in addresses),
+        tuple(VirtualIP(ip_interface(address), "lan0", virtual_mac=True) for address in addresses),
         (),
         routes=tuple(Route(ip_network(to), ip_address(via)) for to, via in routes),
     )

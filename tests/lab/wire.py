@@ -59,9 +59,9 @@ class Visitor:
     def _run(self) -> None:
         while not self._ended.wait(0.05):
             try:
-                found = read(self._where, self._address, 0.5)
+                reply = read(self._where, self._address, 0.5)
             except OSError:  # at a fail-over nobody answers for a moment
                 continue
-            start = found.not_valid_before_utc.timestamp()
-            end = found.not_valid_after_utc.timestamp()
-            self.seen.append((fingerprint(found), start <= time.time() <= end))
+            start = reply.not_valid_before_utc.timestamp()
+            end = reply.not_valid_after_utc.timestamp()
+            self.seen.append((fingerprint(reply), start <= time.time() <= end))

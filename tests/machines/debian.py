@@ -44,10 +44,10 @@ def registries() -> dict[str, str]:
     """Where this machine has Debian's packages from: the main and the security archive."""
     command = ["apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)", "Created-By: Packages", "Origin: Debian"]
     lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split("\n")
-    found = dict(line.split() for line in lines if line.startswith("Debian"))
-    if "Debian" not in found:
+    mirrors = dict(line.split() for line in lines if line.startswith("Debian"))
+    if "Debian" not in mirrors:
         raise SystemExit("Run apt-get update first: from there the machines know where Debian's packages are.")
-    return found
+    return mirrors
 
 
 def configure(root: Path, codename: str, mirrors: dict[str, str]) -> None:

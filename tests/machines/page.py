@@ -24,7 +24,7 @@ class Page:
         section = re.search(rf"^## {re.escape(heading)}\n((?:(?!## ).*\n?)*)", self._text, re.M)
         if section is None:
             raise LookupError(f"The page has no section {heading!r}.")
-        found = []
+        collected = []
         title = heading
         for part in re.split(r"^(?=### )", section[1], flags=re.M):
             if part.startswith("### "):
@@ -32,8 +32,8 @@ class Page:
             for kind, text in FENCE.findall(part):
                 language, _, gateway = kind.partition(" ")
                 if language == "sh":
-                    found.append(Block(title, gateway.removeprefix("gateway-"), text))
-        return found
+                    collected.append(Block(title, gateway.removeprefix("gateway-"), text))
+        return collected
 
 
 def with_values(block: Block, values: dict[str, str]) -> str:
@@ -41,5 +41,5 @@ def with_values(block: Block, values: dict[str, str]) -> str:
     missing = set(values) - set(ASSIGNMENT.findall(block.text))
     assert not missing, f"The page's first block does not set {sorted(missing)}."
     return ASSIGNMENT.sub(
-        lambda found: f"{found[1]}={values[found[1]]}" if found[1] in values else found[0], block.text
+        lambda match: f"{match[1]}={values[match[1]]}" if match[1] in values else match[0], block.text
     )

@@ -195,8 +195,8 @@ class Pair:
             printed = [paste.result() for paste in pasting]
             self.steps.append((block.title, block.gateway, time.monotonic() - begun))
             print(f"{self.steps[-1][2]:6.1f} s  {block.title} {block.gateway}", file=sys.stderr, flush=True)
-            if found := re.search(r"Pairing code: (\S+)", "".join(printed)):
-                code = found[1]
+            if match := re.search(r"Pairing code: (\S+)", "".join(printed)):
+                code = match[1]
 
 
 @contextmanager

@@ -27,11 +27,11 @@ class Handler(BaseHTTPRequestHandler):
         host, _, port = self.path.rpartition(":")
         if not HOST.fullmatch(host) or port != "443":
             return self.send_error(403)
-        with socket.create_connection((host, 443), 30) as there:
+        with socket.create_connection((host, 443), 30) as upstream:
             self.send_response(200)
             self.end_headers()
             self.close_connection = True
-            other = {self.connection: there, there: self.connection}
+            other = {self.connection: upstream, upstream: self.connection}
             with selectors.DefaultSelector() as selector:
                 for end in other:
                     selector.register(end, selectors.EVENT_READ)
@@ -54,12 +54,12 @@ class Handler(BaseHTTPRequestHandler):
             with kept.open("rb") as file:
                 shutil.copyfileobj(file, self.wfile)
             return None
-        there = http.client.HTTPConnection(url.netloc, timeout=180)
+        upstream = http.client.HTTPConnection(url.netloc, timeout=180)
         headers = {
             name: value for name, value in self.headers.items() if not name.lower().startswith(("proxy-", "connection"))
         }
-        there.request("GET", urllib.parse.urlunsplit(("", "", url.path, url.query, "")), headers=headers)
-        answer = there.getresponse()
+        upstream.request("GET", urllib.parse.urlunsplit(("", "", url.path, url.query, "")), headers=headers)
+        answer = upstream.getresponse()
         self.send_response(answer.status)
         for name, value in answer.getheaders():
             if name.lower() not in ("transfer-encoding", "connection", "date", "server"):

@@ -41,10 +41,10 @@ def blocks(*languages: str) -> Iterator[Block]:
     """Yield the code blocks in these languages, or all of them."""
     for page in PAGES:
         text = page.read_text()
-        for found in FENCE.finditer(text):
-            language = found[1].partition(" ")[0]
+        for match in FENCE.finditer(text):
+            language = match[1].partition(" ")[0]
             if language in languages or not languages:
-                yield Block(page, text.count("\n", 0, found.start()) + 1, language, found[2])
+                yield Block(page, text.count("\n", 0, match.start()) + 1, language, match[2])
 
 
 @cache

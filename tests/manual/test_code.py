@@ -89,9 +89,9 @@ def test_each_code_block_of_the_manual_compiles(block: Block) -> None:
 
 @pytest.mark.parametrize("block", [each for each in blocks("python") if each.text.startswith("app.config[")], ids=str)
 def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
-    stated = Flask("stated")
-    exec(block.text, {"app": stated})
-    keys = {key: value for key, value in stated.config.items() if key.startswith("HSMX_")}
+    app = Flask("stated")
+    exec(block.text, {"app": app})
+    keys = {key: value for key, value in app.config.items() if key.startswith("HSMX_")}
     assert keys
     assert "hsmx_cluster" in make_app(**keys).extensions
 
@@ -124,8 +124,8 @@ def test_the_flask_login_example_protects_the_pages(formed: FakeAgent, tmp_path:
         token = re.findall(r'value="([^"]+)"', client.get("/login").text)[0]
         client.post("/login", data={"name": user, "password": password, "csrf_token": token})
         assert client.get("/network/cluster/").status_code == page
-        asked = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
-        assert asked.status_code == failover
+        response = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
+        assert response.status_code == failover
     with app.app_context():
         db.engine.dispose()
 

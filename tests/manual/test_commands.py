@@ -61,8 +61,10 @@ INPUT = {"join": CODE, "network remove": "10.0.0.7"}
 
 def examples() -> list[list[str]]:
     """Return the command lines of each code block that has any."""
-    found = (re.findall(r"flask cluster ([^|#;\n]+)", block.text.replace("\\\n", "")) for block in blocks("sh", "text"))
-    return [[line.strip() for line in lines] for lines in found if lines]
+    matches = (
+        re.findall(r"flask cluster ([^|#;\n]+)", block.text.replace("\\\n", "")) for block in blocks("sh", "text")
+    )
+    return [[line.strip() for line in lines] for lines in matches if lines]
 
 
 def mentions() -> list[str]:
@@ -77,7 +79,7 @@ def mentions() -> list[str]:
 
 
 def arguments(line: str) -> list[str]:
-    return shlex.split(re.sub(r"[][]|\.\.\.", "", PLACEHOLDER.sub(lambda found: VALUES[found[0]], line)))
+    return shlex.split(re.sub(r"[][]|\.\.\.", "", PLACEHOLDER.sub(lambda match: VALUES[match[0]], line)))
 
 
 def parse(app: Flask, line: str) -> str:

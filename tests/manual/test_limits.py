@@ -122,5 +122,5 @@ MI = 1024 * 1024
     ],
 )
 def test_documented_limits_match_the_code(row: str, says: str) -> None:
-    found = [line for line in (DOCS / "limits.md").read_text().splitlines() if line.startswith(f"| {row}")]
-    assert any(says in line for line in found), (found, says)
+    rows = [line for line in (DOCS / "limits.md").read_text().splitlines() if line.startswith(f"| {row}")]
+    assert any(says in line for line in rows), (rows, says)

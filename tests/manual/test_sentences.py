@@ -20,8 +20,8 @@ def words(text: str) -> list[str]:
 def named() -> dict[str, str]:
     """Return the names of the module's tests by the sentences that they are about, in their order."""
     functions = [each for each in ast.parse(MODULE.read_text()).body if isinstance(each, ast.FunctionDef)]
-    found = [each for each in functions if each.name.startswith("test_")]
-    return {" ".join((ast.get_docstring(each) or "").split()): each.name for each in found}
+    tests = [each for each in functions if each.name.startswith("test_")]
+    return {" ".join((ast.get_docstring(each) or "").split()): each.name for each in tests}
 
 
 def test_each_sentence_has_its_test_in_order() -> None:

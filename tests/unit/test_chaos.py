@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.decision.model import ArbiterUse
 from sample_app.lab.measure import Interval
 from tests.chaos.bounds import CONVERGED_WITHIN_S, FAULTS, HARMLESS, bound
-from tests.chaos.faults import DEEDS
+from tests.chaos.faults import INJECTORS
 from tests.chaos.kinds import KINDS
 from tests.chaos.probe import Gaps
 from tests.chaos.record import (
@@ -154,7 +154,7 @@ def test_addresses_of_a_powered_off_gateway_do_not_count() -> None:
 
 
 def test_every_kind_of_fault_has_a_bound_and_an_injector() -> None:
-    assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(DEEDS)
+    assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(INJECTORS)
     assert not FAULTS.keys() & HARMLESS.keys()
     assert all(bound([kind], arbiter=arbiter).why for kind in KINDS for arbiter in ArbiterUse)
 

@@ -70,12 +70,12 @@ def dashboard() -> ResponseReturnValue:
 
 @blueprint.get("/guests")
 def guests() -> ResponseReturnValue:
-    words = request.args.get("q", "")[:80].strip()
+    search = request.args.get("q", "")[:80].strip()
     state = request.args.get("state", "online")
     page = max(1, request.args.get("page", 1, type=int))
     query = select(Guest)
-    if words:
-        like = f"%{words}%"
+    if search:
+        like = f"%{search}%"
         query = query.where(or_(Guest.name.ilike(like), Guest.room.ilike(like), Guest.mac.ilike(like)))
     if state in ("online", "offline"):
         query = query.where(Guest.online == (state == "online"))
@@ -84,7 +84,7 @@ def guests() -> ResponseReturnValue:
     page = min(page, pages)
     rows = db.session.scalars(query.order_by(Guest.room, Guest.name).offset((page - 1) * PAGE).limit(PAGE)).all()
     return render_template(
-        "firmware/guests.html", rows=rows, words=words, state=state, page=page, pages=pages, total=total
+        "firmware/guests.html", rows=rows, words=search, state=state, page=page, pages=pages, total=total
     )
 
 

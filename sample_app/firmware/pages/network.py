@@ -21,9 +21,9 @@ TIMEOUT_S = 1.5
 def network_settings() -> ResponseReturnValue:
     form = FlaskForm()  # only for its protection against forged requests: the fields depend on the ports
     ports = network.read_ports()
-    stated = _stated()
+    requested = _requested_addresses()
     typed = {port.name: request.form.get(f"addresses-{port.name}", "") for port in ports}
-    typed |= {name: "\n".join(addresses) for name, addresses in stated.items() if name in typed}
+    typed |= {name: "\n".join(addresses) for name, addresses in requested.items() if name in typed}
     problem = None
     if form.validate_on_submit():
         try:
@@ -37,7 +37,7 @@ def network_settings() -> ResponseReturnValue:
             return redirect(url_for("firmware.network_settings"))
     saved, damage = _saved()
     if request.method == "GET":
-        typed = {port.name: "\n".join(stated.get(port.name) or _shown(port, saved)) for port in ports}
+        typed = {port.name: "\n".join(requested.get(port.name) or _shown(port, saved)) for port in ports}
     result = _result()
     return render_template(
         "firmware/network.html",
@@ -48,7 +48,7 @@ def network_settings() -> ResponseReturnValue:
         result=result,
         pending=saved is not None and (result is None or result.revision < saved.revision),
         reached=_reached(ports),
-        stated=stated,
+        stated=requested,
     ), 422 if problem else 200
 
 
@@ -68,10 +68,10 @@ def _result() -> network.Result | None:
     return network.load_result(Path(configured) if configured else _state() / network.RESULT_FILE)
 
 
-def _stated() -> Mapping[str, tuple[str, ...]]:
+def _requested_addresses() -> Mapping[str, tuple[str, ...]]:
     """Return what the cluster settings say of ports while this gateway is in a cluster: that is changed there only."""
-    stated = network.load_stated(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE)
-    return stated.ports if stated.in_cluster else {}
+    requested = network.load_requested(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE)
+    return requested.ports if requested.in_cluster else {}
 
 
 def _saved() -> tuple[network.Settings | None, network.NetworkSettingsError | None]:

@@ -187,18 +187,18 @@ def firewall() -> ResponseReturnValue:
             _save_rules()
             flash("The rule is added.", "good")
         return redirect(url_for("firmware.firewall"))
-    told, problem = _cluster_rules(request.args.get("peer", ""))
+    report, problem = _cluster_rules(request.args.get("peer", ""))
     return render_template(
         "firmware/firewall.html",
         form=form,
         rules=rules,
         action=ActionForm(),
-        told=told,
+        told=report,
         problem=problem,
         too_open=firewall_rules.too_open,
-        both=_both_versions(told, rules) if told else {},
-        peers=" ".join(dict.fromkeys(rule["source"] for rule in told["rules"])) if told else "",
-        advised="since" if told and any(one["use"] == Use.SSH for one in told["services"]) else "before",
+        both=_both_versions(report, rules) if report else {},
+        peers=" ".join(dict.fromkeys(rule["source"] for rule in report["rules"])) if report else "",
+        advised="since" if report and any(service["use"] == Use.SSH for service in report["services"]) else "before",
         not_in_force=firewall_rules.load_problem(firewall_rules.result_file(current_app.config)),
     )
 
@@ -208,11 +208,11 @@ def add_cluster_rules(version: str) -> ResponseReturnValue:
     """Add the rules for the other gateway that are not there yet."""
     if not ActionForm().validate_on_submit():
         abort(400, "The form has expired. Go back and try again.")
-    told, problem = _cluster_rules(request.form.get("peer", ""))
-    if told is None or version not in firewall_rules.VERSIONS:
+    report, problem = _cluster_rules(request.form.get("peer", ""))
+    if report is None or version not in firewall_rules.VERSIONS:
         abort(409, problem)
     present = db.session.scalars(select(FirewallRule).order_by(FirewallRule.id)).all()
-    added = firewall_rules.missing(_rows(told, firewall_rules.VERSIONS[version]), present)
+    added = firewall_rules.missing(_rows(report, firewall_rules.VERSIONS[version]), present)
     if len(present) + len(added) > MAX_RULES:
         flash(f"There may be {MAX_RULES} rules; delete some first.", "bad")
     else:
@@ -233,7 +233,7 @@ def _cluster_rules(named: str) -> tuple[dict[str, Any] | None, str]:
 
 def _rows(told: dict[str, Any], version: str) -> list[FirewallRule]:
     peers = [Peer(ip_address(rule["source"]), rule["link"] or None) for rule in told["rules"]]
-    connections = any(one["use"] == "connections" for one in told["services"])
+    connections = any(service["use"] == "connections" for service in told["services"])
     return firewall_rules.cluster_rows([version], peers, connections)
 
 
@@ -299,11 +299,11 @@ def _backup_folder() -> Path:
 
 def _everything() -> dict[str, list[dict[str, Any]]]:
     """Return every row of every table of the firmware, without the licence key."""
-    found: dict[str, list[dict[str, Any]]] = {}
+    tables: dict[str, list[dict[str, Any]]] = {}
     for table in Base.metadata.sorted_tables:
         rows = [dict(row) for row in db.session.execute(select(table)).mappings()]
-        found[table.name] = [{key: value for key, value in row.items() if key != "key"} for row in rows]
-    return found
+        tables[table.name] = [{key: value for key, value in row.items() if key != "key"} for row in rows]
+    return tables
 
 
 @blueprint.get("/system/backup/<int:backup_id>")

@@ -10,34 +10,34 @@ from sample_app.lab import Gateway, LabError
 from tests.bench.data_lab import server_of
 
 from ..site import Site
-from .deed import Deeds, Do, demand_power, start_again
+from .deed import Deeds, Do, require_power, start_again
 
 #: A server that stood still for a copy is followed again within this time, s.
 IN_ORDER_WITHIN_S = 20.0
 
 
 def _kill_postmaster(site: Site, gateway: Gateway, _: float) -> None:
-    demand_power(site, gateway)
+    require_power(site, gateway)
     site.lab.faults.kill_postmaster(gateway)
 
 
 def _kill_backend(site: Site, gateway: Gateway, amount: float) -> None:
-    found = site.pids(gateway, "postgres: hsmx ", "postgres: hsmx_cluster", "walsender", "logical replication")
-    if not found:
+    pids = site.pids(gateway, "postgres: hsmx ", "postgres: hsmx_cluster", "walsender", "logical replication")
+    if not pids:
         raise LabError(f"PostgreSQL of {gateway.node_name} has no backend")
-    site.signal([found[int(amount * (len(found) - 1))]], signal.SIGKILL)
+    site.signal([pids[int(amount * (len(pids) - 1))]], signal.SIGKILL)
 
 
 def _stop(mode: str) -> Do:
     def stop(site: Site, gateway: Gateway, _: float) -> None:
-        demand_power(site, gateway)
+        require_power(site, gateway)
         server_of(gateway).stop(mode, timeout_s=15)
 
     return stop
 
 
 def _freeze(site: Site, gateway: Gateway, _: float) -> None:
-    demand_power(site, gateway)
+    require_power(site, gateway)
     server_of(gateway).freeze()
 
 
@@ -48,7 +48,7 @@ def _thaw(site: Site, gateway: Gateway, _: float) -> None:
 
 def _save(site: Site, gateway: Gateway, _: float) -> None:
     """Take a snapshot of its disk."""
-    demand_power(site, gateway)
+    require_power(site, gateway)
     server = server_of(gateway)
     server.freeze()
     try:
@@ -87,7 +87,7 @@ def _empty(site: Site, gateway: Gateway, _: float) -> None:
     site.start_again(gateway, "database")
 
 
-DEEDS: Deeds = {
+INJECTORS: Deeds = {
     "kill_postmaster": (_kill_postmaster, start_again("database")),
     "kill_backend": (_kill_backend, start_again("database")),
     "stop_database": (_stop("fast"), start_again("database")),

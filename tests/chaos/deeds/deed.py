@@ -20,7 +20,7 @@ def nothing(*_: object) -> None:
     """Undo what is over when it is done."""
 
 
-def demand_power(site: Site, gateway: Gateway) -> None:
+def require_power(site: Site, gateway: Gateway) -> None:
     """Let nothing be done to a machine that is off.
 
     :raises LabError: it is.

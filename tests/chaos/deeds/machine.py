@@ -13,7 +13,7 @@ from tests.bench.data_lab import server_of
 
 from .. import clocks
 from ..site import Site
-from .deed import Deeds, Do, demand_power, end_programs, start
+from .deed import Deeds, Do, require_power, end_programs, start
 
 #: Steps of a wall clock, s.
 _STEPS = (-400 * 86400, -86400, -3600, -5, 5, 3600, 86400, 400 * 86400)
@@ -38,7 +38,7 @@ def _both(do: Do) -> Do:
 
 
 def _shut_down(site: Site, gateway: Gateway, amount: float) -> None:
-    demand_power(site, gateway)
+    require_power(site, gateway)
     if gateway.agent is not None:
         gateway.signal_agent(signal.SIGTERM)
     server_of(gateway).stop(timeout_s=15)
@@ -47,7 +47,7 @@ def _shut_down(site: Site, gateway: Gateway, amount: float) -> None:
 
 def _pause(site: Site, gateway: Gateway, _: float) -> None:
     """Let it stand still as a whole, as a virtual machine does that is moved: nothing runs, nothing answers."""
-    demand_power(site, gateway)
+    require_power(site, gateway)
     site.pause(gateway)
 
 
@@ -97,7 +97,7 @@ def _filler(gateway: Gateway) -> Path:
     return gateway.state / "filler"
 
 
-DEEDS: Deeds = {
+INJECTORS: Deeds = {
     "power_off": (_power_off, _power_on),
     "reboot": (_shut_down, _power_on),
     "boot_both": (_both(_power_off), _both(_power_on)),

@@ -7,7 +7,7 @@ import itertools
 from sample_app.lab import Gateway, join
 
 from ..site import Site, change_settings
-from .deed import Deeds, demand_power, nothing
+from .deed import Deeds, require_power, nothing
 
 #: IP aliases that are added. What frames were built for once is kept: each time it is another one.
 _next_alias = itertools.cycle(f"10.0.0.{number}/24" for number in range(101, 200))
@@ -40,7 +40,7 @@ def remove_alias(_: Site, gateway: Gateway, _amount: float) -> None:
 def _leave(site: Site, gateway: Gateway, _: float) -> None:
     """Take the passive gateway out of the cluster."""
     leaver = site.lab.other(gateway)
-    demand_power(site, leaver)
+    require_power(site, leaver)
     leaver.call("leave")
 
 
@@ -51,7 +51,7 @@ def _join(site: Site, gateway: Gateway, _: float) -> None:
         join(site.lab, newcomer, gateway.call("pairing_code")["code"])
 
 
-DEEDS: Deeds = {
+INJECTORS: Deeds = {
     "failover": (_fail_over, nothing),
     "maintenance": (_maintain, _maintain_no_more),
     "settings": (lambda site, gateway, _: add_alias(gateway), remove_alias),

@@ -13,7 +13,7 @@ from sample_app.lab import Gateway, LabError
 from tests.etcd import LabArbiter
 
 from ..site import MONITOR, Site
-from .deed import Deeds, Do, demand_power, nothing, start_again
+from .deed import Deeds, Do, require_power, nothing, start_again
 from .operators import add_alias, remove_alias
 
 _KILL = signal.SIGKILL
@@ -30,7 +30,7 @@ _WEB = "gunicorn"
 
 def _agent(number: signal.Signals) -> Do:
     def send(site: Site, gateway: Gateway, _: float) -> None:
-        demand_power(site, gateway)
+        require_power(site, gateway)
         if gateway.agent is not None and gateway.agent.poll() is None:
             gateway.signal_agent(number)
 
@@ -49,7 +49,7 @@ def _stop_agent(site: Site, gateway: Gateway, amount: float) -> None:
 
 def _restart_agent(site: Site, gateway: Gateway, _: float) -> None:
     """Ask it for that; what takes its time is the start of the new one."""
-    demand_power(site, gateway)
+    require_power(site, gateway)
     gateway.call("restart")
     if gateway.agent is not None:
         gateway.agent.wait(15)
@@ -70,38 +70,38 @@ def _send(words: str, number: signal.Signals) -> Do:
             if gateway not in site.paused:
                 site.signal(site.pids(gateway, words), number)
             return
-        found = site.pids(gateway, words)
-        if not found:
+        pids = site.pids(gateway, words)
+        if not pids:
             raise LabError(f"{words} does not run on {gateway.node_name}")
-        site.signal(found, number)
+        site.signal(pids, number)
 
     return send
 
 
 def _any_process(site: Site, gateway: Gateway, amount: float) -> str:
     """Kill one of all that run on a gateway."""
-    demand_power(site, gateway)
-    found = gateway.namespace.processes()
-    pid = sorted(found)[int(amount * (len(found) - 1))]
+    require_power(site, gateway)
+    processes = gateway.namespace.processes()
+    pid = sorted(processes)[int(amount * (len(processes) - 1))]
     site.signal([pid], _KILL)
-    return found[pid]
+    return processes[pid]
 
 
 def _short_lived(words: str, ask: Callable[[Gateway], object]) -> Do:
     """Have an agent start a process that ends by itself, and kill it before that."""
 
     def kill(site: Site, gateway: Gateway, _: float) -> None:
-        demand_power(site, gateway)
+        require_power(site, gateway)
         killed = False
         with ThreadPoolExecutor(1) as pool:
-            asked = pool.submit(ask, gateway)
-            while not asked.done():
-                found = [pid for each in site.lab.gateways for pid in site.pids(each, words)]
-                site.signal(found, _KILL)
-                killed = killed or bool(found)
+            pending = pool.submit(ask, gateway)
+            while not pending.done():
+                pids = [pid for each in site.lab.gateways for pid in site.pids(each, words)]
+                site.signal(pids, _KILL)
+                killed = killed or bool(pids)
                 time.sleep(0.002)
         with contextlib.suppress(ClusterError):  # which says that it was killed
-            asked.result()
+            pending.result()
         if not killed:
             raise LabError(f"{words} did not run on {gateway.node_name}")
 
@@ -114,7 +114,7 @@ def _etcd(site: Site) -> LabArbiter:
     return site.arbiter
 
 
-DEEDS: Deeds = {
+INJECTORS: Deeds = {
     "kill_agent": (_agent(_KILL), start_again("agent")),
     "freeze_agent": (_agent(_STOP), _thaw),
     "stop_agent": (_stop_agent, nothing),

@@ -80,7 +80,7 @@ def _deceive_no_more(site: Site, *_: object) -> None:
     end_programs(site, "hostile_guest")
 
 
-DEEDS: Deeds = {
+INJECTORS: Deeds = {
     "pull_lan": (_cable("pull", "lan"), _cable("plug", "lan")),
     "pull_sync": (_cable("pull", "sync"), _cable("plug", "sync")),
     "pull_backup": (_cable("pull", "backup"), _cable("plug", "backup")),

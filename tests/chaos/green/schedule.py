@@ -24,10 +24,10 @@ def draw_episodes(
     :param kinds: empty: all.
     """
     cases = [
-        (name, side, possible)
+        (name, target, possible)
         for name in sorted(kinds or KINDS)
-        for side in KINDS[name].sides
-        if side in sides and (possible := [wan for wan in KINDS[name].wans if wan in wans])
+        for target in KINDS[name].sides
+        if target in sides and (possible := [wan for wan in KINDS[name].wans if wan in wans])
     ]
     if not cases:
         return []
@@ -39,5 +39,5 @@ def _rounds(dice: random.Random, cases: list[tuple[str, Side, list[Wan]]]) -> It
     # A kind's two sides get different WANs, and the next round swaps them.
     for turn in itertools.count(dice.randrange(len(WANS))):
         for place in dice.sample(range(len(cases)), len(cases)):
-            name, side, wans = cases[place]
-            yield Episode(next(numbers), name, side, wans[(place + turn) % len(wans)])
+            name, target, wans = cases[place]
+            yield Episode(next(numbers), name, target, wans[(place + turn) % len(wans)])

@@ -40,11 +40,11 @@ HSMXCluster(permission=lambda action: current_user.is_authenticated).init_app(ap
 
 @app.post("/login")
 def login():
-    found = db.session.scalar(db.select(Operator).filter_by(name=request.form["name"]))
-    if found is None or not check_password_hash(found.password, request.form["password"]):
+    operator = db.session.scalar(db.select(Operator).filter_by(name=request.form["name"]))
+    if operator is None or not check_password_hash(operator.password, request.form["password"]):
         abort(403)
-    login_user(found)
-    return jsonify(name=found.name)
+    login_user(operator)
+    return jsonify(name=operator.name)
 
 
 @app.post("/vouchers")
