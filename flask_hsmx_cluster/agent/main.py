@@ -18,10 +18,12 @@ from pathlib import Path
 
 from .. import features, logs
 from ..arbiter.config import ArbiterConfig
+from ..arbiter.process import ArbiterProcess
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..decision.graceful_restart import MAX_RESTART_S
 from ..errors import ClusterError
+from ..files.process import FilesProcess
 from ..heartbeat.loop import HeartbeatLoop
 from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
@@ -29,7 +31,9 @@ from ..heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..linux.clock import boot_time_s
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
+from ..replication.process import ReplicatorProcess
 from ..sentence import Sentence
+from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
@@ -42,7 +46,6 @@ from .scheduler import Jobs, Periodic
 from .store.background_writer import StoreWriter
 from .store.sqlite import StoreDamaged, StoreError
 from .wiring import open_store, register_features
-from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.

@@ -16,11 +16,11 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, TypeVar
 
-from .. import worker as worker_module
 from ..core.rpc.client import result_from_dict
 from ..core.rpc.request import Reply, WorkerRequest, unchecked_reply
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
+from ..linux.interpreter import module_command
 from ..sentence import Sentence, restored
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
@@ -77,7 +77,7 @@ class WorkerProcess:
             LOG_LEVEL: self._log_level,
         }
         self._process = subprocess.Popen(
-            worker_module.command(self.MODULE), pass_fds=theirs, env=environment, stdin=subprocess.DEVNULL
+            module_command(self.MODULE), pass_fds=theirs, env=environment, stdin=subprocess.DEVNULL
         )
         for _ours, far in pairs:
             far.close()
@@ -257,51 +257,10 @@ def parse_message(line: bytes) -> dict[str, Any]:
     return dict(restored(found, found.pop("sentences", None)))
 
 
-class ReplicatorDown(WorkerDown):
-    code = "replicator"
+def __getattr__(name: str) -> Any:
+    from importlib import import_module
 
-
-class ReplicatorProcess(WorkerProcess):
-    """The worker that operates PostgreSQL. A write lease that it has granted expires without it.
-
-    :param shared: whether the database is shared. It may be prepared later.
-    """
-
-    MODULE = "flask_hsmx_cluster.replication"
-    NAME = Sentence("The replicator")
-    WHAT = Sentence("The database")
-    LOOK = Sentence("Check that PostgreSQL is running.")
-    Down = ReplicatorDown
-
-    def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:
-        super().__init__(log_level)
-        self.shared = shared
-
-
-class FilesDown(WorkerDown):
-    code = "files_down"
-
-
-class FilesProcess(WorkerProcess):
-    """The worker that synchronises files."""
-
-    MODULE = "flask_hsmx_cluster.files"
-    NAME = WHAT = Sentence("The file replication process")
-    LOOK = RESTARTS
-    Down = FilesDown
-
-
-class ServicesProcess(WorkerProcess):
-    """The worker that runs services and hooks."""
-
-    MODULE = "flask_hsmx_cluster.services"
-    NAME = WHAT = Sentence("The process for services and hooks")
-    LOOK = RESTARTS
-
-
-class ArbiterProcess(WorkerProcess):
-    """The worker that talks to the arbiter."""
-
-    MODULE = "flask_hsmx_cluster.arbiter"
-    NAME = WHAT = Sentence("The arbiter client")
-    LOOK = RESTARTS
+    for prefix, feature in (("Replicator", "replication"), ("Files", "files"), ("Services", "services"), ("Arbiter", "arbiter")):
+        if name.startswith(prefix):
+            return getattr(import_module(f"flask_hsmx_cluster.{feature}.process"), name)
+    raise AttributeError(name)

@@ -19,7 +19,6 @@ from flask_hsmx_cluster.agent.readiness import ReadinessManager
 from flask_hsmx_cluster.agent.state_disk import StateDiskManager
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.agent.wiring import register_features
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.rpc.request import arguments_of
 from flask_hsmx_cluster.decision.model import Cause
@@ -27,6 +26,7 @@ from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailabl
 from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.replication.process import ReplicatorProcess
 
 LAN_ADDRESS = "10.0.0.100"
 

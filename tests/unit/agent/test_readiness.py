@@ -10,7 +10,8 @@ import pytest
 from flask_hsmx_cluster.agent import readiness, state_disk
 from flask_hsmx_cluster.agent.manager import Manager
 from flask_hsmx_cluster.agent.wiring import register_features
-from flask_hsmx_cluster.agent.workers import FilesProcess, ServicesProcess
+from flask_hsmx_cluster.files.process import FilesProcess
+from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.heartbeat.proofs import no_peer
