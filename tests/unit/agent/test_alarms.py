@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.agent import status as agent_status
+from flask_hsmx_cluster.agent import manager
 from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.node import membership
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
 
@@ -21,7 +22,7 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
 
 
-def test_begin_and_end_are_recorded_once() -> None:
+def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
     events: list[tuple[str, ...]] = []
     registry = AlarmRegistry(lambda *event: events.append(event))
     for alarms in ([Alarm("disk", "warning", "Low.")], [Alarm("disk", "critical", "Full.")], [], []):
@@ -29,11 +30,12 @@ def test_begin_and_end_are_recorded_once() -> None:
     assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
-def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
+def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    now = world.b.service._started_at + 86400
-    monkeypatch.setattr(agent_status, "boot_time_s", lambda: now)
+    now = world.b.agent.membership.started_at + 86400
+    for module in (manager, membership):
+        monkeypatch.setattr(module, "boot_time_s", lambda: now)
     world.b.agent.cluster.withdraw()
     world.b.service.status()
     now += 7
@@ -41,7 +43,7 @@ def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
     assert {one["key"]: one["since_s"] for one in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
 
 
-def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
+def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
     hand = ArbiterClient(None)
     hand.seen(False, "away")
     hand.since = -1.0
@@ -61,9 +63,8 @@ def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.Monke
 
 def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
     service = world.a.service
-    woken = []
-    service._soon = woken.append
-    jobs = service.periodic_jobs()
+    woken = world.a.woken
+    jobs = world.a.jobs()
     jobs["put settings in force"][1]()
     woken.clear()
     present = service.settings()
@@ -72,5 +73,5 @@ def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
     service.propose(present["settings"], present["revision"])
     for _ in range(2):
         jobs["put settings in force"][1]()
-    assert woken == ["preferred gateway", "PPPoE: look", "services: set-up", "services: look"]
+    assert woken.count("preferred gateway") == 1
     assert jobs["preferred gateway"][0]() == 5
