@@ -331,7 +331,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
 def _services_json(app_state: _State, hook_runner: Sequence[str]) -> str:
     """Return services, hooks and checks as JSON; empty if there are none."""
-    registered = [entry.stated for entry in app_state.hooks]
+    registered = [entry.declaration for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
         registered = [entry for entry in registered if entry.number < 0]

@@ -34,12 +34,12 @@ class Row:
         """Return what a status says against this row."""
         causes = {alarm["key"] for alarm in alarms.root_causes(status["alarms"])}
         folded = {alarm["key"] for alarm in status["alarms"]} - causes
-        button = words.step(status["next_step"], status).removesuffix(" …")
+        button = words.describe_step(status["next_step"], status).removesuffix(" …")
         differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
         differences += [f"lacks {glob}" for glob in self.alarms if not any(fnmatchcase(key, glob) for key in causes)]
         differences += [f"does not fold {key}" for key in self.folded if key not in folded]
-        if words.headline(status) != self.headline:
-            differences.append(f"says {words.headline(status)}")
+        if words.describe_headline(status) != self.headline:
+            differences.append(f"says {words.describe_headline(status)}")
         if button != self.button:
             differences.append(f"advises {button}")
         return differences

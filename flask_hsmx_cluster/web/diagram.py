@@ -47,7 +47,7 @@ class GuestNetwork(TypedDict):
 
 
 class Diagram(TypedDict):
-    node: GatewayBox
+    here: GatewayBox
     peer: GatewayBox | None
     addresses: list[AddressLabel]
     cables: list[Cable]

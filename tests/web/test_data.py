@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.text import SIGNS
+from flask_hsmx_cluster.core.i18n.formats import format_size
 from flask_hsmx_cluster.replication.text import describe
-from flask_hsmx_cluster.text import status as words
-from flask_hsmx_cluster.text.status import SIGNS
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, data_status, following_status, peer_status
@@ -246,4 +246,4 @@ def test_the_readiness_text_stays_the_agents(client: Any, formed: FakeAgent) -> 
     [(-1, "0 B"), (512, "512 B"), (1536, "1.5 kB"), (16 << 20, "16 MB"), (3 << 29, "1.5 GB"), (1 << 52, "4096 TB")],
 )
 def test_sizes(count: int, text: str) -> None:
-    assert words.size(count) == text
+    assert format_size(count) == text

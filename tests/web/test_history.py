@@ -14,10 +14,11 @@ import pytest
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.health.titles import EVENT_TITLES
+from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
 from flask_hsmx_cluster.rehearsal import text as rehearsal_text
-from flask_hsmx_cluster.text import status as status_text
 
 from ..unit.gateways import World, in_memory, without_real_links
 from ..unit.history.pair import Pair
@@ -208,7 +209,7 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
 
 
 def test_short_times_are_written_in_one_way() -> None:
-    assert text.milliseconds is rehearsal_text.milliseconds is status_text.milliseconds
+    assert text.milliseconds is rehearsal_text.milliseconds is format_milliseconds
     assert [text.milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
         "–",
         "0.3 ms",
@@ -225,7 +226,9 @@ def test_every_kind_of_event_has_a_title() -> None:
     package = Path(flask_hsmx_cluster.__file__).parent
     kinds = {kind for path in package.rglob("*.py") for kind in recorded.findall(path.read_text())}
     assert {"active", "peer_lost", "clone", "left", "mended", "verify_differs", "replaced"} <= kinds
-    assert sorted(kinds - text._KINDS.keys()) == []
-    assert text.event_kind("alarm_conflict_br_lan0") == "Alarm: address conflict on br_lan0"
-    assert text.event_kind("alarm_peer_apply_stopped") == "Alarm: other gateway, changes that cannot be applied"
-    assert text.event_kind("") == text.event_kind("_") == "Event"
+    assert sorted(kinds - EVENT_TITLES.keys()) == []
+    assert text.describe_event_kind("alarm_conflict_br_lan0") == "Alarm: address conflict on br_lan0"
+    assert (
+        text.describe_event_kind("alarm_peer_apply_stopped") == "Alarm: other gateway, changes that cannot be applied"
+    )
+    assert text.describe_event_kind("") == text.describe_event_kind("_") == "Event"

@@ -14,9 +14,10 @@ from flask import Flask
 
 from flask_hsmx_cluster import RequestRefused
 from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
+from flask_hsmx_cluster.status import web as views
 from flask_hsmx_cluster.text import status as words
-from flask_hsmx_cluster.web import handover, live, views
-from flask_hsmx_cluster.web.diagram import diagram
+from flask_hsmx_cluster.web import handover, live
+from flask_hsmx_cluster.web.diagram import draw_diagram
 from flask_hsmx_cluster.web.navigation import topic_url
 from flask_hsmx_cluster.web.page import show_message
 
@@ -97,7 +98,7 @@ def test_since_when_and_why_in_the_readers_zone(client: Any, agent: FakeAgent) -
 def test_the_status_of_an_older_agent_still_names_the_active_gateway(agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
     status = {key: value for key, value in agent.verb_status().items() if key != "active"}
-    assert (words.headline(status), words.since(status)) == ("gateway-b is active", "")
+    assert (words.describe_headline(status), words.describe_active_since(status)) == ("gateway-b is active", "")
 
 
 def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent) -> None:
@@ -107,15 +108,19 @@ def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent)
         "peer": peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
         "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]],
     }
-    assert (diagram(on_a)["here"]["side"], diagram(on_b)["here"]["side"]) == ("left", "right")
-    assert diagram(on_a)["addresses"] == diagram(on_b)["addresses"] == [{"side": "left", "lines": ["10.0.0.100"]}]
+    assert (draw_diagram(on_a)["here"]["side"], draw_diagram(on_b)["here"]["side"]) == ("left", "right")
+    assert (
+        draw_diagram(on_a)["addresses"]
+        == draw_diagram(on_b)["addresses"]
+        == [{"side": "left", "lines": ["10.0.0.100"]}]
+    )
     formed.verb_failover()
-    assert diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
+    assert draw_diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
 
 
 def test_a_pulled_cable_is_drawn_at_its_gateway(agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
-    drawn = diagram(agent.verb_status())["network"]
+    drawn = draw_diagram(agent.verb_status())["network"]
     assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
 
 
@@ -135,7 +140,7 @@ def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> No
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
         for topic in {*TOPICS, topic_of("of_a_later_version")}:
-            assert words.step(topic, status)
+            assert words.describe_step(topic, status)
             assert topic_url(topic, status).startswith(PREFIX)
 
 
@@ -164,7 +169,7 @@ def test_only_a_success_gets_a_green_tick(app: Flask, formed: FakeAgent) -> None
 
 
 def test_a_poll_without_news_is_empty_and_spares_the_agent(client: Any, formed: FakeAgent, monkeypatch: Any) -> None:
-    monkeypatch.setattr(views, "TRUSTED_S", 3600)
+    monkeypatch.setattr(views, "MAX_VERSION_AGE_S", 3600)
     (seen,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
     formed.since_s += 5
     formed.calls.clear()
@@ -250,13 +255,13 @@ def test_alarms_stand_between_the_headline_and_the_buttons(client: Any, formed: 
     ],
 )
 def test_a_proof_names_its_subject_once(subject: str, text: str, line: tuple[str, str, str]) -> None:
-    assert words.proof_line({"subject": subject, "text": text}) == line
+    assert words.split_proof_text({"subject": subject, "text": text}) == line
 
 
 def test_the_plan_of_a_failover_names_what_guests_wait_for(formed: FakeAgent) -> None:
     status = formed.verb_status()
-    bare = " ".join(words.failover_plan(status))
-    full = " ".join(words.failover_plan(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))
+    bare = " ".join(words.plan_failover(status))
+    full = " ".join(words.plan_failover(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))
     for part in ("database", "Services", "PPPoE"):
         assert part in full
         assert part not in bare
@@ -273,8 +278,8 @@ def test_the_headline_does_not_repeat_the_alarms(formed: FakeAgent) -> None:
     formed.health = [{"key": "no_carrier_0", "text": "no carrier"}]
     status = formed.verb_status() | {"readiness": {"proofs": []}}
     phase = status["node"]["phase_text"]
-    assert phase in words.details(status)
-    assert words.faults(status) == ["gateway-a: no carrier"]
+    assert phase in words.list_details(status)
+    assert words.list_faults(status) == ["gateway-a: no carrier"]
     status["alarms"] = [alarm("hold", "critical", phase, ""), alarm("carrier_lan0", "critical", "No carrier.", "")]
-    assert phase not in words.details(status)
-    assert not words.faults(status)
+    assert phase not in words.list_details(status)
+    assert not words.list_faults(status)
