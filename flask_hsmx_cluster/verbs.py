@@ -16,7 +16,8 @@ from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 from .rehearsal.sheet import SHEET_ID
 from .rehearsal.window import DAYS, MAX_ZONE, TIME_OF_DAY
 from .replication.migration.config import TICKET_PATTERN
-from .replication.quarantine.filter import ROW_STATES, VALUES
+from .replication.quarantine.filter import ROW_STATES
+from .replication.quarantine.filter import VALUE_FIELDS as VALUES
 from .settings.model import CONFIRM_WITHIN_S
 
 #: A JSON Schema.

@@ -15,7 +15,7 @@ from ..agent.cluster import Cluster
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..notify.config import without_tokens
 from ..peer.rpc import PeerRPC
-from ..replication.quarantine.masking import masked
+from ..replication.quarantine.masking import mask_event, mask_status
 from ..sentence import Sentence
 from ..settings.model import to_dict
 from ..settings.redaction import redacted, secrets_in
@@ -83,7 +83,7 @@ class Support:
         self._history = history
         self._parts: dict[str, Callable[[], Any]] = {
             "versions": lambda: machine.versions(self._cluster.config.firmware_version),
-            "status": lambda: masked("status", status()),
+            "status": lambda: mask_status(status()),
             "settings": lambda: without_tokens(settings()),
             "configuration": self._configuration,
             "journal": _journal,
@@ -102,7 +102,7 @@ class Support:
                 self._history.refresh(wait=peer)
             node = self._rpc.peer().node_id if peer else self._cluster.node_id
             events = self._history.archive.events_after(node, after, EVENTS_BYTES)
-            return self._redacted(masked("events", {"events": events})["events"])
+            return self._redacted([mask_event(event) for event in events])
         if not peer:
             return self._own(part)
         if (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") == "unknown":

@@ -16,6 +16,9 @@ from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, page, send
 from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History
+from ..core.web.masks import add_mask
+from ..replication.quarantine.masking import mask_event
+from .api import GetIncident, IncidentDetails
 from .config import INCIDENT_ID, SPANS
 
 #: Events on one page.
@@ -52,9 +55,14 @@ def register(blueprint: Blueprint) -> None:
     blueprint.context_processor(
         lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_strip}
     )
+    add_mask(GetIncident, _mask_incident)
     menu = MenuSection(30, Sentence("History"))
     add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
     add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
+
+
+def _mask_incident(details: IncidentDetails) -> IncidentDetails:
+    return {**details, "events": [mask_event(event) for event in details["events"]]}
 
 
 @needs("view")

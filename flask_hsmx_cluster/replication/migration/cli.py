@@ -12,14 +12,16 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Final, TypedDict, Unpack
 
 import click
 
-from ...cli.base import call, command, print_json, say
+from ...core.cli.base import Output, Section, command, echo, send
+from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ...linux.clock import boot_time_s
-from ...values import Json
+from ..api import STATUS, FollowStatus
+from .api import RunMigrationStep, Step, StepResult
 from .config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 
 #: How long a refused failover is requested again, s. The restarted web app may need a while.
@@ -36,7 +38,16 @@ _ANNOUNCEMENTS: Final = {
 }
 
 
-@command
+class _Account(TypedDict, total=False):
+    """The arguments of ``Popen`` that run a program as the app's user."""
+
+    user: int
+    group: int
+    extra_groups: list[int]
+    env: dict[str, str]
+
+
+@command(Section.DATA, order=50)
 @click.option("--user", metavar="NAME", help="The app's system user, who runs PROGRAM. Root must name one.")
 @click.option(
     "--then",
@@ -47,20 +58,21 @@ _ANNOUNCEMENTS: Final = {
 )
 @click.option("--in-place", is_flag=True, help="Migrate the active gateway, because the other one cannot take over.")
 @click.argument("program", nargs=-1, required=True)
-def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str], as_json: bool) -> None:
+def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str]) -> Output:
     """Apply a firmware's migrations to the pair.
 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
     """
-    account = _account(user)
-    commands = [_split(restart) for restart in restarts]
+    account = _find_account(user)
+    commands = [_split_command(restart) for restart in restarts]
     migration = Migration(in_place)
     with _interruptible():
         outcome = migration.apply(program, account, commands)
-    if as_json:
-        return print_json(outcome)
-    return say(_summary(outcome))
+    if outcome is None:
+        reply = {"mode": "", "changed": None, "revision": None, "active": None}
+        return Output(reply, "The migration has run. This gateway shares no database.")
+    return Output(outcome, _summarize(outcome))
 
 
 class Migration:
@@ -69,35 +81,33 @@ class Migration:
     def __init__(self, in_place: bool) -> None:
         self._in_place = in_place
         self._ticket = secrets.token_hex(16)
-        self._open = False
+        self._in_progress = False
         self._renewed_at = 0.0
 
-    def apply(self, program: Sequence[str], account: Mapping[str, Any], restarts: Sequence[Sequence[str]]) -> Json:
-        """Migrate, start the new firmware, and fail over or resync.
-
-        :param account: the arguments of ``Popen`` that run a program as the app's user.
-        """
-        plan = self._step("begin", in_place=self._in_place)
+    def apply(self, program: Sequence[str], account: _Account, restarts: Sequence[Sequence[str]]) -> StepResult | None:
+        """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
+        plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
         if not plan["mode"]:  # no cluster, or no shared database
             self._run(program, **account)
             self._run_all(restarts)
-            return {"mode": "", "changed": None, "revision": None, "active": None}
-        say(_ANNOUNCEMENTS[plan["mode"]], err=True)
-        self._open = True
+            return None
+        echo(_ANNOUNCEMENTS[plan["mode"]], err=True)
+        self._in_progress = True
         self._renewed_at = boot_time_s()
         try:
-            self._run(program, **{**account, "env": self._with_ticket(account["env"])})
-            takes_over = self._step("close")["changed"] and plan["mode"] == "lead"
+            ticketed: _Account = {**account, "env": self._with_ticket(account["env"])}
+            self._run(program, **ticketed)
+            takes_over = self._send_step("close")["changed"] and plan["mode"] == "lead"
             if takes_over:
                 self._run_all(restarts)
-            self._step("publish")
+            self._send_step("publish")
             if takes_over:
                 self._fail_over()
         except BaseException as error:
             remedy = self._abandon()
             if isinstance(error, ClusterError):
                 raise RequestRefused(error.message, remedy) from None
-            say(remedy, err=True)
+            echo(remedy, err=True)
             raise
         outcome = self._end()
         if not takes_over:
@@ -106,12 +116,12 @@ class Migration:
             _wait_for_resync()
         return outcome
 
-    def _step(self, step: str, **arguments: Any) -> Json:
-        return call("migration", step=step, ticket=self._ticket, **arguments)
+    def _send_step(self, step: Step) -> StepResult:
+        return send(RunMigrationStep(step=step, ticket=self._ticket))
 
-    def _end(self) -> Json:
-        self._open = False
-        return self._step("end")
+    def _end(self) -> StepResult:
+        self._in_progress = False
+        return self._send_step("end")
 
     def _abandon(self) -> str:
         """End a migration that has failed, and return what to do next."""
@@ -135,10 +145,10 @@ class Migration:
 
     def _renew(self) -> None:
         """Renew the migration. Either agent, or the other gateway's web app, may be away for a moment."""
-        if not self._open:
+        if not self._in_progress:
             return
         try:
-            self._step("renew")
+            self._send_step("renew")
         except ClusterError as error:
             if isinstance(error, RequestRefused) or boot_time_s() - self._renewed_at > RENEW_TIMEOUT_S:
                 raise
@@ -149,10 +159,10 @@ class Migration:
         for program in programs:
             self._run(program)
 
-    def _run(self, program: Sequence[str], **options: Any) -> None:
+    def _run(self, program: Sequence[str], **account: Unpack[_Account]) -> None:
         """Run a program to its end. Its output goes to the error output, so that ``--json`` stays readable."""
         try:
-            process = subprocess.Popen(program, stdout=sys.__stderr__, **options)
+            process = subprocess.Popen(program, stdout=sys.__stderr__, **account)
         except OSError as error:
             raise RequestRefused(f"{program[0]} cannot be started: {cause_of(error)}.") from None
         try:
@@ -170,10 +180,10 @@ class Migration:
         while True:
             self._renew()
             try:
-                if call("status")["node"]["role"] == "active":
+                if send(GetStatus())["node"]["role"] == "active":
                     return
-                call("maintenance", on=False)
-                call("failover")
+                send(SetMaintenance(on=False))
+                send(FailOver())
             except ClusterError:
                 if boot_time_s() > deadline:
                     raise
@@ -182,7 +192,7 @@ class Migration:
                 return
 
 
-def _account(user: str | None) -> dict[str, Any]:
+def _find_account(user: str | None) -> _Account:
     """Return the arguments of ``Popen`` that run a program as the app's user.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
@@ -206,10 +216,10 @@ def _account(user: str | None) -> dict[str, Any]:
     }
 
 
-def _split(text: str) -> list[str]:
+def _split_command(text: str) -> list[str]:
     with suppress(ValueError):
-        if words := shlex.split(text):
-            return words
+        if arguments := shlex.split(text):
+            return arguments
     raise ConfigError(f"--then {text!r} is not a command.", "Write it as in a shell, without pipes or variables.")
 
 
@@ -242,9 +252,9 @@ def _wait_for_resync() -> None:
     """
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
-        data = call("status")["data"]
-        following = data.get("following", {})
-        if data.get("follows") and not following["under_way"]:
+        data = STATUS.of(send(GetStatus()))
+        following: FollowStatus = data.get("following", {}) if data else {}
+        if data and data.get("follows") and not following["under_way"]:
             return
         if not following.get("error"):
             tried_at = now if following.get("step") else tried_at
@@ -254,9 +264,7 @@ def _wait_for_resync() -> None:
     raise RequestRefused("The resync has not finished yet.", "It goes on. `hsmx-cluster status` shows the progress.")
 
 
-def _summary(outcome: Json) -> str:
-    if not outcome["mode"]:
-        return "The migration has run. This gateway shares no database."
+def _summarize(outcome: StepResult) -> str:
     if not outcome["changed"]:
         return "Nothing to migrate."
     if outcome["mode"] == "follow":

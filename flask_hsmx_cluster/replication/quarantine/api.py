@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, Final, Literal, NamedTuple, NotRequired, TypedDict
 
+from ...core.health.topics import Topic
+from ...sentence import Sentence
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
 from ...core.rpc.schema import Description
 from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
@@ -12,6 +14,7 @@ from .filter import MAX_IDS, BatchId, Filter, Name, Number, State, StateName, Va
 
 #: Most rows in one reply.
 MAX_ROWS = 200
+QUARANTINE_TOPIC = Topic("quarantine", Sentence("Open quarantine"), view="quarantine", alarms=("quarantine",))
 
 Action = Literal["reapply", "discard", "restore", "delete"]
 Operation = Literal["insert", "update", "delete", "truncate"]
@@ -326,6 +329,17 @@ class ReapplyChange(
     row_id: ChangeId
     overwrite: bool = False
     seen: Annotated[str, max_length(64)] = ""
+
+
+class BulkSelection(TypedDict, total=False):
+    """The arguments of :class:`StartBulkAction` that select changes. An older agent knows only some of them."""
+
+    ids: list[int]
+    upto: int
+    table: str
+    batch: str
+    row: int
+    state: str
 
 
 class StartBulkAction(

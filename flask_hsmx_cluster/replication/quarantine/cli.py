@@ -2,167 +2,171 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from dataclasses import replace
-from functools import partial
-from typing import Any
+from typing import TypedDict, Unpack
 
 import click
 
-from ...cli.base import Function, call, command, int_range, print_json, say
+from ...core.cli.base import Function, Output, Section, command, echo, send, subcommand, wants_json
+from ...core.cli.options import int_range
+from ...core.node.api import GetStatus
 from ...errors import DataConflict, RequestRefused
+from ...settings.api import GetSettings
 from ...translate import format_time
-from ...values import Json
-from ...verbs import VERBS
+from ..api import STATUS, ComparisonResult, RepairSummary
 from ..cli import database
 from ..verdict import overall_verdict, table_verdict
-from . import text as quarantine_words
+from . import api, text
+from .export import export_lines
 from .filter import ROW_STATES, Filter
 
-#: Polling interval for a comparison, s.
-VERIFY_LOOK_INTERVAL_S = 0.5
-#: Polling interval for a bulk job, s.
-LOOK_INTERVAL_S = 0.5
-_ROW_ID = int_range(VERBS["quarantine_row"].arguments["row_id"])
+#: Polling interval for a comparison or a bulk job, s.
+POLL_INTERVAL_S = 0.5
+_CHANGE_ID = int_range(api.GetChange, "row_id")
 
 
-@command
+class _BulkOptions(TypedDict):
+    """The values of the options that select many changes."""
+
+    everything: bool
+    table: str
+    resync: str
+    yes: bool
+
+
+@command(Section.DATA, order=40)
 @click.option("--repair", is_flag=True, help="Replace the passive gateway's differing rows. They go to quarantine.")
-def verify(repair: bool, as_json: bool) -> None:
+def verify(repair: bool) -> Output:
     """Compare the data of both gateways.
 
     Writes are not blocked. Exits with 1 unless every shared row was seen to be equal.
     """
-    state = call("repair_data" if repair else "verify")
-    while state["under_way"]:
-        if state["progress"] and not as_json:
-            say(quarantine_words.progress(state).text, err=True)
-        time.sleep(VERIFY_LOOK_INTERVAL_S)
-        state = call("verified")
-    if state["error"] or state["result"] is None:
+    comparison = send(api.StartRepair() if repair else api.StartComparison())
+    while comparison["under_way"]:
+        if comparison["progress"] and not wants_json():
+            echo(text.describe_comparison_progress(comparison).text, err=True)
+        time.sleep(POLL_INTERVAL_S)
+        comparison = send(api.GetComparison())
+    result = comparison["result"]
+    if comparison["error"] or result is None:
         raise RequestRefused(
-            state["error"] or "The comparison was interrupted.",
-            state.get("remedy") or "Check that PostgreSQL is running on both gateways.",
+            comparison["error"] or "The comparison was interrupted.",
+            comparison.get("remedy") or "Check that PostgreSQL is running on both gateways.",
         )
-    result = state["result"]
-    repaired = state.get("repaired")
-    if as_json:
-        print_json({**result, "repaired": repaired} if repair else result)
-    else:
-        if repaired:
-            say(quarantine_words.repair_summary(repaired))
-        _print_comparison(result)
-    if not result["equal"]:
-        sys.exit(1)
+    repaired = comparison.get("repaired")
+    reply = {**result, "repaired": repaired} if repair else result
+    return Output(reply, lambda _reply: _print_comparison(result, repaired), failed=not result["equal"])
 
 
-def _print_comparison(result: Json) -> None:
+def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) -> None:
+    if repaired:
+        echo(text.describe_repair(repaired))
     for table in result["tables"]:
-        if table["equal"] and quarantine_words.own(table):
+        if table["equal"] and text.is_internal_table(table):
             continue
         verdict = table_verdict(table)
         keys = "; ".join(",".join(key) for key in table["differing"])
-        detail = f"({quarantine_words.outcome(table)})" if verdict == "unknown" else keys
-        say(f"{quarantine_words.SIGNS[verdict]} {table['table']}: {table['rows']} {detail}".rstrip())
+        detail = f"({text.describe_table_result(table)})" if verdict == "unknown" else keys
+        echo(f"{text.SIGNS[verdict]} {table['table']}: {table['rows']} {detail}".rstrip())
     if (verdict := overall_verdict(result)) == "different":
-        say("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
+        echo("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
     else:
-        say(quarantine_words.headline(verdict))
+        echo(text.describe_verdict(verdict))
 
 
-def on_gateway(function: Function) -> Function:
+def _gateway_option(function: Function) -> Function:
     """Add the option that names the gateway that holds the data."""
-    text = "Gateway that holds the data. Default: this gateway."
-    return click.option("--on", "name", default="", metavar="GATEWAY", help=text)(function)
+    help_text = "Gateway that holds the data. Default: this gateway."
+    return click.option("--on", "name", default="", metavar="GATEWAY", help=help_text)(function)
 
 
-def node_of(name: str) -> str:
+def _find_node_id(name: str) -> str:
     """Return the id of a gateway by its name; empty for this one.
 
     :raises RequestRefused: the name is unknown.
     """
     if not name:
         return ""
-    for node in (call("settings")["settings"] or {"nodes": []})["nodes"]:
+    settings = send(GetSettings())["settings"]
+    for node in settings["nodes"] if settings else ():
         if name in (node["name"], node["node_id"]):
-            return str(node["node_id"])
+            return node["node_id"]
     raise RequestRefused(f"No gateway is called {name}.", "`flask cluster status` shows the names.")
 
 
-@partial(command, group=database)
+@subcommand(database)
 @click.option(
     "--after",
-    type=int_range(VERBS["quarantine"].arguments["after"]),
+    type=int_range(api.ListChanges, "after"),
     default=0,
     help="Start after the change with this id.",
 )
 @click.option("--table", default="", help="Only changes to this table.")
 @click.option("--state", type=click.Choice([*ROW_STATES, "all"]), default="kept")
-@click.option("--row", type=_ROW_ID, help="Show the change with this id, with its values.")
-@click.option("--resync", "--rejoin", "rejoin", default="", metavar="BATCH", help="Only the changes of one resync.")
-@click.option("--transaction", type=_ROW_ID, help="Only the changes committed with the change with this id.")
+@click.option("--row", type=_CHANGE_ID, help="Show the change with this id, with its values.")
+@click.option("--resync", "--rejoin", "resync", default="", metavar="BATCH", help="Only the changes of one resync.")
+@click.option("--transaction", type=_CHANGE_ID, help="Only the changes committed with the change with this id.")
 @click.option("--export", type=click.Choice(["csv", "json"]), help="Print all changes in this format.")
-@on_gateway
+@_gateway_option
 def quarantine(
     after: int,
     table: str,
     state: str,
     row: int | None,
-    rejoin: str,
+    resync: str,
     transaction: int | None,
     export: str | None,
     name: str,
-    as_json: bool,
-) -> None:
+) -> Output | None:
     """List the changes in quarantine.
 
     These are writes that never reached the other gateway.
     """
-    node = node_of(name)
+    node = _find_node_id(name)
     if row is not None:
-        found = call("quarantine_row", row_id=row, node=node)
-        return print_json(found) if as_json else _print_row(found)
-    only = Filter(node, "" if state == "all" else state, table, rejoin, after=after, transaction=transaction or 0)
-    if export is not None:
-        for line in quarantine_words.export(call, only, export):
-            click.echo(line, nl=False)
-        return None
-    found = call("quarantine", **only.page_arguments())
-    if as_json:
-        return print_json(found)
-    for entry in found["rows"]:
-        together = quarantine_words.together(entry)
-        say(f"{entry['id']}: {entry['text']}" + (f", {together}" if together else ""))
-    say(quarantine_words.count(found["waiting"]))
-    for entry in found["batches"]:
-        say(f"Quarantined on {format_time(entry['kept_at'], 'seconds')}: {entry['rows']}, --resync {entry['batch']}")
-    if found["after"] is not None:
-        say(f"There are more: --after {found['after']}")
-    for entry in (call("status")["data"] or {}).get("quarantine", ()):
-        if entry["waiting"] and entry["node"] != found["node"]:
-            say(f"{entry['waiting']} on {entry['name']}: --on {entry['name']}")
+        return Output(send(api.GetChange(row_id=row, node=node)), _print_row)
+    only = Filter(node, "" if state == "all" else state, table, resync, after=after, transaction=transaction or 0)
+    if export is None:
+        return Output(send(api.ListChanges.matching(only)), _print_page)
+    for line in export_lines(send, only, export):
+        click.echo(line, nl=False)
     return None
 
 
-def _print_row(row: Json) -> None:
-    say(f"{row['id']}: {row['text']} ({quarantine_words.state(row['state'])})")
-    print_lines(quarantine_words.lines(row), "before", "after")
-    if together := quarantine_words.together(row):
-        say(f"It was {together}: --transaction {row['id']}")
+def _print_page(page: api.ChangePage) -> None:
+    for change in page["rows"]:
+        together = text.describe_transaction(change)
+        echo(f"{change['id']}: {change['text']}" + (f", {together}" if together else ""))
+    echo(text.describe_waiting(page["waiting"]))
+    for batch in page["batches"]:
+        echo(f"Quarantined on {format_time(batch['kept_at'], 'seconds')}: {batch['rows']}, --resync {batch['batch']}")
+    if page["after"] is not None:
+        echo(f"There are more: --after {page['after']}")
+    data = STATUS.of(send(GetStatus()))
+    for gateway in data.get("quarantine", ()) if data else ():
+        if gateway["waiting"] and gateway["node"] != page["node"]:
+            echo(f"{gateway['waiting']} on {gateway['name']}: --on {gateway['name']}")
 
 
-def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *, err: bool = False) -> None:
+def _print_row(row: api.Change) -> None:
+    echo(f"{row['id']}: {row['text']} ({text.describe_state(row['state'])})")
+    _print_columns(text.compare_before_and_after(row), "before", "after")
+    if together := text.describe_transaction(row):
+        echo(f"It was {together}: --transaction {row['id']}")
+
+
+def _print_columns(lines: list[text.ColumnCells], left: str, right: str, *, err: bool = False) -> None:
     for line in lines:
         sign = "≠" if line.differs else " "
-        say(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
+        echo(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
 
 
-def _many(function: Function) -> Function:
+def _bulk_options(function: Function) -> Function:
     """Add the options that choose many rows."""
     for option in (
         click.option("--yes", is_flag=True, help="Do not ask for confirmation."),
-        click.option("--resync", "--rejoin", "rejoin", default="", metavar="BATCH", help="All changes of one resync."),
+        click.option("--resync", "--rejoin", "resync", default="", metavar="BATCH", help="All changes of one resync."),
         click.option("--table", default="", help="All changes to this table."),
         click.option("--all", "everything", is_flag=True, help="All changes."),
     ):
@@ -170,167 +174,159 @@ def _many(function: Function) -> Function:
     return function
 
 
-@partial(command, group=database)
-@click.argument("row_ids", type=_ROW_ID, nargs=-1)
+@subcommand(database)
+@click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @click.option("--overwrite", is_flag=True, help="Overwrite a row that has changed since. For a single change only.")
-@_many
-@on_gateway
-def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, as_json: bool, **many: Any) -> None:
+@_bulk_options
+@_gateway_option
+def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Apply quarantined changes again.
 
     They are applied on the active gateway, each with all that was committed together with it. Exits with 1 if there are
     conflicts.
     """
-    _refuse_mixture(row_ids, **many)
+    _refuse_mixture(row_ids, options)
     if len(row_ids) != 1:
         if overwrite:
             raise RequestRefused("--overwrite works on one change at a time.", "Pass exactly one id.")
-        return _run_bulk("reapply", row_ids, name, as_json, **many)
+        return _run_bulk("reapply", row_ids, name, options)
     try:
-        found = call("reapply", row_id=row_ids[0], overwrite=overwrite, node=node_of(name))
+        reply = send(api.ReapplyChange(row_id=row_ids[0], overwrite=overwrite, node=_find_node_id(name)))
     except DataConflict as error:
-        if not as_json:
-            print_lines(quarantine_words.conflict(error), "quarantined", "current", err=True)
+        if not wants_json():
+            _print_columns(text.compare_conflicting_rows(error), "quarantined", "current", err=True)
         raise
-    if as_json:
-        return print_json(found)
-    say(quarantine_words.applied(found))
-    return None
+    return Output(reply, text.describe_reapplied(reply))
 
 
-@partial(command, group=database)
-@click.argument("row_ids", type=_ROW_ID, nargs=-1)
-@_many
-@on_gateway
-def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
+@subcommand(database)
+@click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
+@_bulk_options
+@_gateway_option
+def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Discard quarantined changes.
 
     They are only marked as discarded, each with all that was committed together with it, and can be restored.
     """
-    _refuse_mixture(row_ids, **many)
+    _refuse_mixture(row_ids, options)
     if not row_ids:
-        return _run_bulk("discard", row_ids, name, as_json, **many)
-    found = call("discard", ids=list(row_ids), node=node_of(name))
-    if as_json:
-        return print_json(found)
-    say(quarantine_words.done("discard", found["discarded"]))
-    return None
+        return _run_bulk("discard", row_ids, name, options)
+    reply = send(api.DiscardChanges(ids=list(row_ids), node=_find_node_id(name)))
+    return Output(reply, text.describe_processed("discard", reply["discarded"]))
 
 
-@partial(command, group=database)
-@click.argument("row_ids", type=_ROW_ID, nargs=-1)
-@_many
-@on_gateway
-def restore(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
+@subcommand(database)
+@click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
+@_bulk_options
+@_gateway_option
+def restore(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore discarded changes to quarantine."""
-    _refuse_mixture(row_ids, **many)
-    _run_bulk("restore", row_ids, name, as_json, **many)
+    _refuse_mixture(row_ids, options)
+    return _run_bulk("restore", row_ids, name, options)
 
 
-@partial(command, group=database)
-@click.argument("row_ids", type=_ROW_ID, nargs=-1)
+@subcommand(database)
+@click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @click.option("--state", type=click.Choice(["discarded", "reapplied"]), help="Only changes in this state.")
-@_many
-@on_gateway
-def delete(row_ids: tuple[int, ...], state: str | None, name: str, as_json: bool, **many: Any) -> None:
+@_bulk_options
+@_gateway_option
+def delete(row_ids: tuple[int, ...], state: str | None, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Delete applied or discarded changes.
 
     They are removed from the quarantine permanently. Discard a waiting change first.
     """
-    _refuse_mixture(row_ids, **many)
-    _run_bulk("delete", row_ids, name, as_json, state=state or "", **many)
+    _refuse_mixture(row_ids, options)
+    return _run_bulk("delete", row_ids, name, options, state or "")
 
 
-def _refuse_mixture(row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool) -> None:
-    if row_ids and (everything or table or rejoin):
+def _has_filter(options: _BulkOptions) -> bool:
+    return bool(options["everything"] or options["table"] or options["resync"])
+
+
+def _refuse_mixture(row_ids: tuple[int, ...], options: _BulkOptions) -> None:
+    if row_ids and _has_filter(options):
         raise RequestRefused(
             "Changes cannot be selected both by id and by a filter.", "Pass ids, or use --table, --resync or --all."
         )
 
 
-def _run_bulk(
-    action: str,
-    row_ids: tuple[int, ...],
-    name: str,
-    as_json: bool,
-    everything: bool,
-    table: str,
-    rejoin: str,
-    yes: bool,
-    state: str = "",
-) -> None:
-    node = node_of(name)
-    wording = quarantine_words.actions()[action]
-    if not (row_ids or everything or table or rejoin):
+def _run_bulk(action: api.Action, row_ids: tuple[int, ...], name: str, options: _BulkOptions, state: str = "") -> Output:
+    node = _find_node_id(name)
+    if not row_ids and not _has_filter(options):
         raise RequestRefused("No change was selected.", "Pass ids, or use --table, --resync or --all.")
-    selection: Json = {"ids": list(row_ids)}
+    selection = api.BulkSelection(ids=list(row_ids))
     if not row_ids or action == "delete":
-        only = Filter(node, table=table, batch=rejoin, ids=row_ids, limit=1)
-        states = (state,) if state else wording.states
-        pages = [call("quarantine", **replace(only, state=each).page_arguments()) for each in states]
-        selected = sum(page["total"] for page in pages)
-        affected = sum(int(page.get("affected") or page["total"]) for page in pages)
-        if not selected:
-            raise RequestRefused(
-                "There is no such change in quarantine.", "`flask cluster database quarantine` lists the changes."
-            )
-        if not yes:
-            say(wording.effect, err=True)
-            if affected > selected:
-                say(quarantine_words.included(affected - selected), err=True)
-            click.confirm(quarantine_words.question(action, affected), abort=True, err=True)
+        only = Filter(node, state, table=options["table"], batch=options["resync"], ids=row_ids, limit=1)
+        newest = _confirm_bulk(action, only, options["yes"])
         if not row_ids:
-            selection = {"upto": pages[0]["newest"], "table": table, "batch": rejoin}
-    found = call("sweep", action=action, node=node, **selection, **({"state": state} if state else {}))
-    while found["under_way"]:
-        if not as_json:
-            say(quarantine_words.sweep(found).text, err=True)
-        time.sleep(LOOK_INTERVAL_S)
-        found = call("swept", node=node)
-    _print_outcome(found, as_json)
-    if found["error"] or found["unfit"]:
-        sys.exit(1)
+            selection = api.BulkSelection(upto=newest, table=only.table, batch=only.batch)
+    if state:
+        selection["state"] = state
+    job = send(api.StartBulkAction(action=action, node=node, **selection))
+    while job["under_way"]:
+        if not wants_json():
+            echo(text.describe_bulk_progress(job).text, err=True)
+        time.sleep(POLL_INTERVAL_S)
+        job = send(api.GetBulkAction(node=node))
+    return Output(job, _print_bulk_result, failed=bool(job["error"] or job["unfit"]))
 
 
-def _print_outcome(found: Json, as_json: bool) -> None:
-    if as_json:
-        return print_json(found)
-    say(quarantine_words.swept(found))
-    for reason in found["reasons"]:
-        say(f"  {quarantine_words.reason(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}")
-    if found["error"]:
-        say(f"The action then failed: {found['error']} {found['remedy']}".rstrip(), err=True)
-    return None
+def _confirm_bulk(action: api.Action, only: Filter, confirmed: bool) -> int:
+    """Count the changes that an action takes, and ask. Return the id of the newest change at that time."""
+    wording = text.get_action_texts()[action]
+    states = (only.state,) if only.state else wording.states
+    pages = [send(api.ListChanges.matching(replace(only, state=state))) for state in states]
+    selected = sum(page["total"] for page in pages)
+    affected = sum(page.get("affected") or page["total"] for page in pages)
+    if not selected:
+        raise RequestRefused(
+            "There is no such change in quarantine.", "`flask cluster database quarantine` lists the changes."
+        )
+    if not confirmed:
+        echo(wording.effect, err=True)
+        if affected > selected:
+            echo(text.describe_included(affected - selected), err=True)
+        click.confirm(text.format_confirmation(action, affected), abort=True, err=True)
+    return pages[0]["newest"]
 
 
-@partial(command, group=database)
+def _print_bulk_result(job: api.BulkState) -> None:
+    echo(text.describe_bulk_result(job))
+    for reason in job["reasons"]:
+        echo(f"  {text.describe_conflict_kind(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}")
+    if job["error"]:
+        echo(f"The action then failed: {job['error']} {job['remedy']}".rstrip(), err=True)
+
+
+@subcommand(database)
 @click.option("--delete", "delete", default="", metavar="NAME", help="Delete this archive permanently.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@on_gateway
-def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
+@_gateway_option
+def aside(delete: str, yes: bool, name: str) -> Output:
     """List or delete archived data.
 
     A gateway archives its own data before the initial copy replaces it.
     """
-    node = node_of(name)
-    found = call("aside", node=node)
-    if delete:
-        kept = next((archive for archive in found["sets"] if archive["name"] == delete), None)
-        if kept is None:
-            raise RequestRefused(
-                "There is no archived data with that name.", "`flask cluster database aside` lists the archives."
-            )
-        if not yes:
-            click.confirm(f"Delete {quarantine_words.amount(kept)} permanently?", abort=True, err=True)
-        gone = call("aside_delete", name=delete, node=node)
-        return print_json(gone) if as_json else say(f"Deleted: {quarantine_words.amount(gone)}.")
-    if as_json:
-        return print_json(found)
-    if not found["sets"]:
-        say("There is no archived data.")
-    for kept in found["sets"]:
-        say(f"{kept['name']}: {quarantine_words.title(kept)}: {quarantine_words.amount(kept)}")
-        for table in kept["listed"]:
-            say(f"  {quarantine_words.look_command(found['database'], kept['name'], table['copy'])}")
-        say(f"  {quarantine_words.dump_command(found['database'], kept['name'])}")
-    return None
+    node = _find_node_id(name)
+    archives = send(api.ListArchives(node=node))
+    if not delete:
+        return Output(archives, _print_archives)
+    archive = next((archive for archive in archives["sets"] if archive["name"] == delete), None)
+    if archive is None:
+        raise RequestRefused(
+            "There is no archived data with that name.", "`flask cluster database aside` lists the archives."
+        )
+    if not yes:
+        click.confirm(f"Delete {text.format_archive_size(archive)} permanently?", abort=True, err=True)
+    deleted = send(api.DeleteArchive(name=delete, node=node))
+    return Output(deleted, f"Deleted: {text.format_archive_size(deleted)}.")
+
+
+def _print_archives(archives: api.GatewayArchives) -> None:
+    if not archives["sets"]:
+        echo("There is no archived data.")
+    for archive in archives["sets"]:
+        echo(f"{archive['name']}: {text.format_archive_title(archive)}: {text.format_archive_size(archive)}")
+        for table in archive["listed"]:
+            echo(f"  {text.format_view_command(archives['database'], archive['name'], table['copy'])}")
+        echo(f"  {text.format_dump_command(archives['database'], archive['name'])}")

@@ -6,14 +6,18 @@ Any column may hold a secret, and a key may be a session id. Tables, columns, co
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Final
+from copy import copy
+from typing import Final, TypeVar
 
+from ...core.health.events import EventJson
+from ...core.health.status import Status
 from ...sentence import Sentence
-from ...values import Json
+from ..api import STATUS, Comparison
+from .api import BulkState, Change, ChangePage, ValuePart
 from .filter import VALUE_FIELDS
 from .label import name_of
 
+Event = TypeVar("Event", bound=EventJson)
 MASK: Final = "•••"
 #: What comes before a row's name in the events of versions 0.1 and 0.2.
 _FORMER_REAPPLIED: Final = "The quarantined change to "
@@ -21,70 +25,66 @@ _FORMER_EXAMPLE: Final = re.compile(", for example: |, such as: ")
 _FORMER_KEYS: Final = re.compile(": ")
 
 
-def masked(verb: str, reply: Json) -> Json:
-    """Return the reply to one of :data:`MASKED_VERBS` without the values of rows."""
-    return _MASKS[verb](reply)
-
-
-def _row(row: Json) -> Json:
-    values = {name: row[name] and dict.fromkeys(row[name], MASK) for name in VALUE_FIELDS}
-    hidden = {**row, **values, "label": MASK if row["key"] else "", "shortened": False}
-    name = name_of(row)
+def mask_change(change: Change) -> Change:
+    masked: Change = {**change, "label": MASK if change["key"] else "", "shortened": False}
+    for field in VALUE_FIELDS:
+        if columns := change[field]:
+            masked[field] = dict.fromkeys(columns, MASK)
+    name = name_of(change)
     # Version 0.1 sends no label, so the end of the name in its text is unknown.
-    rest = row["text"].removeprefix(name) if "label" in row and row["text"].startswith(name) else ""
-    return {**hidden, "text": name_of(hidden) + rest}
+    rest = change["text"].removeprefix(name) if "label" in change and change["text"].startswith(name) else ""
+    return {**masked, "text": name_of(masked) + rest}
 
 
-def _bulk_job(state: Json) -> Json:
+def mask_page(page: ChangePage) -> ChangePage:
+    return {**page, "rows": [mask_change(change) for change in page["rows"]]}
+
+
+def mask_value(_part: ValuePart) -> ValuePart:
+    return {"text": MASK, "length": len(MASK)}
+
+
+def mask_bulk_state(state: BulkState) -> BulkState:
     return {**state, "reasons": [{**reason, "example": MASK} for reason in state["reasons"]]}
 
 
-def _comparison(state: Json) -> Json:
-    if not (result := state.get("result")):
-        return state
-    tables = [{**table, "differing": [[MASK] * len(key) for key in table["differing"]]} for table in result["tables"]]
-    return {**state, "result": {**result, "tables": tables}}
+def mask_comparison(comparison: Comparison) -> Comparison:
+    if not (result := comparison.get("result")):
+        return comparison
+    tables = [table.copy() for table in result["tables"]]
+    for table in tables:
+        table["differing"] = [[MASK] * len(key) for key in table["differing"]]
+    return {**comparison, "result": {**result, "tables": tables}}
 
 
-def _status(status: Json) -> Json:
-    data = status.get("data") or {}
-    return {**status, "data": {**data, "verify": _comparison(data["verify"])}} if data.get("verify") else status
+def mask_status(status: Status) -> Status:
+    data = STATUS.of(status)
+    if not data or not data.get("verify"):
+        return status
+    masked = status.copy()
+    STATUS.put(masked, {**data, "verify": mask_comparison(data["verify"])})
+    return masked
 
 
-def _events(reply: Json) -> Json:
-    """Mask the events that versions before 0.3 have recorded. Later ones name no row."""
-    return {**reply, "events": [_event(event) for event in reply["events"]]}
-
-
-def _event(event: Json) -> Json:
+def mask_event(event: Event) -> Event:
+    """Mask an event that a version before 0.3 has recorded. Later ones name no row."""
+    masked = copy(event)
     if event["kind"] == "verify_differs":
-        return {**event, "evidence": [_without_keys(line) for line in event["evidence"]]}
-    if event["kind"] != "reapplied":
-        return event
-    text = event["text"]
-    if text.startswith(_FORMER_REAPPLIED):
-        text = Sentence("The quarantined change to %(name)s was applied again on the active gateway", name=MASK)
-    return {**event, "text": text, "evidence": [_cut(line, _FORMER_EXAMPLE) for line in event["evidence"]]}
+        masked["evidence"] = [_mask_keys(line) for line in event["evidence"]]
+    elif event["kind"] == "reapplied":
+        masked["evidence"] = [_mask_after(line, _FORMER_EXAMPLE) for line in event["evidence"]]
+        if event["text"].startswith(_FORMER_REAPPLIED):
+            masked["text"] = Sentence(
+                "The quarantined change to %(name)s was applied again on the active gateway", name=MASK
+            )
+    return masked
 
 
-def _without_keys(line: str) -> str:
-    """Only the lines with keys were no sentences."""
-    return line if isinstance(line, Sentence) or ": rows that differ: " in line else _cut(line, _FORMER_KEYS)
+def _mask_keys(line: str) -> str:
+    """Mask a line of evidence that lists keys. All other lines were sentences."""
+    return line if isinstance(line, Sentence) or ": rows that differ: " in line else _mask_after(line, _FORMER_KEYS)
 
 
-def _cut(line: str, separator: re.Pattern[str]) -> str:
-    found = separator.search(line)
-    return line[: found.end()] + MASK if found else line
-
-
-_MASKS: Final[dict[str, Callable[[Json], Json]]] = {
-    "quarantine": lambda page: {**page, "rows": [_row(row) for row in page["rows"]]},
-    "quarantine_row": _row,
-    "quarantine_value": lambda _value: {"text": MASK, "length": len(MASK)},
-    "swept": _bulk_job,
-    "verified": _comparison,
-    "status": _status,
-    "events": _events,
-    "incident": _events,
-}
-MASKED_VERBS: Final = frozenset(_MASKS)
+def _mask_after(line: str, separator: re.Pattern[str]) -> str:
+    match = separator.search(line)
+    return line[: match.end()] + MASK if match else line

@@ -1,57 +1,26 @@
-"""Texts about quarantine, comparison and archived copies, and the export formats."""
+"""Texts about the quarantine, the comparison and the archives."""
 
 from __future__ import annotations
 
-import csv
-import io
-import json
-import time
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any
+from dataclasses import dataclass
+from types import SimpleNamespace
 
-from ...errors import ClusterError, DataConflict, Values
-from ...text import status as words
-from ...text.status import size
+from ...core.i18n.formats import escape_controls, format_duration, format_size
+from ...errors import DataConflict
 from ...translate import format_time, ngettext, number
 from ...translate import gettext as _
+from ..api import Comparison, RepairSummary, TableComparison
 from ..verdict import Verdict
-from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, VALUE_FIELDS, Filter
-from .filter import STATES as STATES  # for the templates
+from .api import Action, Archive, BulkState, Change, ChangePage, Reapplied, Values
+from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES
 from .label import name_of
 
-#: Columns of the CSV, in their order; a row's values are JSON within their cells.
-COLUMNS = (
-    "id",
-    "text",
-    "schema_name",
-    "table_name",
-    "operation",
-    "committed_at",
-    "kept_at",
-    "state",
-    "note",
-    "key",
-    "new_row",
-    "old_row",
-    "shortened",
-    "source_node",
-    "term",
-    "end_lsn",
-    "batch",
-)
 #: Longest value shown in a table, characters.
-SHOWN = 300
-#: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
-EXPORT_PAUSE_S = 0.02
-#: Attempts per page, and the delay between them, s.
-EXPORT_TRIES = 5
-EXPORT_RETRY_S = 1.0
+MAX_VALUE_LENGTH = 300
 
 
 @dataclass(frozen=True)
-class RowWords:
+class ColumnCells:
     """One column of a row, in the cells of a table.
 
     :param cells: values as text; ``–`` where there is none.
@@ -63,7 +32,7 @@ class RowWords:
     differs: bool
 
 
-def state(name: str) -> str:
+def describe_state(name: str) -> str:
     return {
         "kept": _("waiting"),
         "reapplied": _("applied again"),
@@ -72,9 +41,9 @@ def state(name: str) -> str:
     }.get(name, name)
 
 
-def change(row: dict[str, Any]) -> str:
+def describe_change(row: Change) -> str:
     """Return a quarantined change in words: ``voucher K7QM-2B created``."""
-    name = words.visible(name_of(row))
+    name = escape_controls(name_of(row))
     if row["note"] == FOUND_BY_COMPARISON:
         if row["operation"] == "insert":
             return _("%(name)s existed on one gateway only", name=name)
@@ -89,25 +58,25 @@ def change(row: dict[str, Any]) -> str:
     }.get(row["operation"], name)
 
 
-def note(stored: str) -> str:
+def describe_note(stored: str) -> str:
     """Return the text for a row's ``note``."""
     return {
         CHANGED_ON_BOTH: _("Also changed on the other gateway"),
         FOUND_BY_COMPARISON: _("Found by comparing all rows. How and when this row changed is unknown."),
-    }.get(stored, words.visible(stored))
+    }.get(stored, escape_controls(stored))
 
 
-def applied(reply: dict[str, Any]) -> str:
+def describe_reapplied(reply: Reapplied) -> str:
     """Confirm that one change was reapplied. Version 0.1 does not name the row."""
-    if not isinstance(name := reply.get("name"), str):
-        return done("reapply", 1)
-    text = _("The change to %(name)s was applied again.", name=words.visible(name[:300]))
-    if isinstance(size := reply.get("changes"), int) and size > 1:
-        text += " " + included(size - 1)
+    if (name := reply.get("name")) is None:
+        return describe_processed("reapply", 1)
+    text = _("The change to %(name)s was applied again.", name=escape_controls(name[:300]))
+    if (size := reply.get("changes", 1)) > 1:
+        text += " " + describe_included(size - 1)
     return text
 
 
-def included(others: int) -> str:
+def describe_included(others: int) -> str:
     """Say that an action takes more changes than were selected."""
     return ngettext(
         "This includes %(n)s other change that was committed together with the selection.",
@@ -116,7 +85,7 @@ def included(others: int) -> str:
     )
 
 
-def together(row: dict[str, Any]) -> str:
+def describe_transaction(row: Change) -> str:
     """Say how many other changes a change's transaction has; "" if none."""
     others = row.get("transaction_changes", 1) - 1
     if not others:
@@ -124,11 +93,11 @@ def together(row: dict[str, Any]) -> str:
     return ngettext("committed together with %(n)s other change", "committed together with %(n)s other changes", others)
 
 
-def row_name(row: dict[str, Any]) -> str:
-    return words.visible(name_of(row))
+def format_row_name(row: Change) -> str:
+    return escape_controls(name_of(row))
 
 
-def retention() -> str:
+def describe_retention() -> str:
     return _("Applied and discarded changes are deleted after %(days)s days.", days=RETENTION_DAYS)
 
 
@@ -142,71 +111,71 @@ class Section:
 
     table: str
     summary: str
-    rows: list[dict[str, Any]]
+    rows: list[Change]
 
 
-def sections(page: dict[str, Any], grouped: bool, resync: str) -> list[Section]:
+def group_by_table(page: ChangePage, grouped: bool, resync: str) -> list[Section]:
     """Return a page of the list by table. The count of a table's changes is that of all resyncs."""
     if not grouped:
         return [Section("", "", page["rows"])]
-    by_table: dict[str, list[dict[str, Any]]] = {}
+    by_table: dict[str, list[Change]] = {}
     for row in page["rows"]:
         by_table.setdefault(f"{row['schema_name']}.{row['table_name']}", []).append(row)
     totals = {} if resync else {entry["table"]: entry["rows"] for entry in page["tables"]}
-    return [Section(table, _summary(totals.get(table), rows), rows) for table, rows in by_table.items()]
+    return [Section(table, _summarize_table(totals.get(table), rows), rows) for table, rows in by_table.items()]
 
 
-def _summary(total: int | None, rows: list[dict[str, Any]]) -> str:
-    parts = [changes(total)] if total else []
+def _summarize_table(total: int | None, rows: list[Change]) -> str:
+    parts = [format_change_count(total)] if total else []
     if touched := rows[0].get("table_rows"):
         parts.append(ngettext("%(n)s row", "%(n)s rows", touched))
     return ", ".join(parts)
 
 
-def count(waiting: int) -> str:
+def describe_waiting(waiting: int) -> str:
     """Return how many changes wait."""
     if not waiting:
         return _("The quarantine is empty.")
     return ngettext("%(n)s change is in quarantine.", "%(n)s changes are in quarantine.", waiting)
 
 
-def changes(total: int) -> str:
+def format_change_count(total: int) -> str:
     """Return a number of changes."""
     return ngettext("%(n)s change", "%(n)s changes", total)
 
 
-def lines(row: dict[str, Any]) -> list[RowWords]:
+def compare_before_and_after(row: Change) -> list[ColumnCells]:
     """Return a quarantined row: each column before and after the change."""
     old = row["old_row"]
     new = row["new_row"]
     key = row["key"]
     before = old if old is not None else (key if row["operation"] != "insert" else None)
-    return side_by_side(before, new)
+    return _compare_columns(before, new)
 
 
-def conflict(found: DataConflict) -> list[RowWords]:
+def compare_conflicting_rows(error: DataConflict) -> list[ColumnCells]:
     """Return the quarantined value and the present one of each column."""
-    return side_by_side(found.wanted, found.present)
+    return _compare_columns(error.wanted, error.present)
 
 
-def side_by_side(left: Values | None, right: Values | None) -> list[RowWords]:
+def _compare_columns(left: Values | None, right: Values | None) -> list[ColumnCells]:
     """Return two rows column by column, those that differ first."""
     columns = dict.fromkeys([*(left or {}), *(right or {})])
-    found = []
+    rows = []
     for column in columns:
         both = bool(left and right and column in left and column in right)
         differs = both and left is not None and right is not None and left[column] != right[column]
-        found.append(RowWords(column, (_cell_of(left, column), _cell_of(right, column)), differs))
-    return sorted(found, key=lambda line: not line.differs)
+        rows.append(ColumnCells(column, (_format_cell(left, column), _format_cell(right, column)), differs))
+    return sorted(rows, key=lambda line: not line.differs)
 
 
-def _cell_of(row: Values | None, column: str) -> str:
+def _format_cell(row: Values | None, column: str) -> str:
     if row is None or column not in row:
         return "–"
     value = row[column]
     if value is None:
         return _("empty (NULL)")
-    return words.visible(value if len(value) <= SHOWN else f"{value[: SHOWN - 1]}…")
+    return escape_controls(value if len(value) <= MAX_VALUE_LENGTH else f"{value[: MAX_VALUE_LENGTH - 1]}…")
 
 
 # ---- comparing ----
@@ -216,7 +185,7 @@ SIGNS = {"equal": "=", "different": "≠", "unknown": "?"}
 
 
 @dataclass(frozen=True)
-class Comparison:
+class Progress:
     """The progress of a comparison or bulk job.
 
     :param done: of ``total`` rows of all tables.
@@ -227,12 +196,12 @@ class Comparison:
     total: int
 
 
-def progress(state: dict[str, Any]) -> Comparison:
+def describe_comparison_progress(state: Comparison) -> Progress:
     """Describe a running comparison."""
     step = state["progress"]
     if step is None:
         repairing = state.get("mode") == "repair"
-        return Comparison(_("Replacing the rows that differ.") if repairing else _("Starting."), 0, 0)
+        return Progress(_("Replacing the rows that differ.") if repairing else _("Starting."), 0, 0)
     text = _(
         "Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows in total.",
         n=step["tables_done"] + 1,
@@ -241,24 +210,24 @@ def progress(state: dict[str, Any]) -> Comparison:
         done=number(step["all_rows"]),
         total=number(step["all_expected"]),
     )
-    if step.get("left_s") is not None:
-        text += " " + _("About %(time)s left.", time=words.duration(step["left_s"]))
-    return Comparison(text, step["all_rows"], step["all_expected"])
+    if (left_s := step.get("left_s")) is not None:
+        text += " " + _("About %(time)s left.", time=format_duration(left_s))
+    return Progress(text, step["all_rows"], step["all_expected"])
 
 
-def outcome(table: dict[str, Any]) -> str:
+def describe_table_result(table: TableComparison) -> str:
     """Describe the result for one table."""
     if table["equal"]:
         return _("equal")
-    found = []
+    parts = []
     if table["differing"] == [[]]:  # it has no key
-        found.append(_("some rows differ"))
+        parts.append(_("some rows differ"))
     elif differing := table.get("differing_rows", len(table["differing"])):
-        found.append(ngettext("%(n)s row differs", "%(n)s rows differ", differing))
+        parts.append(ngettext("%(n)s row differs", "%(n)s rows differ", differing))
     if table["incomplete"]:
-        found.append(_("the rest was not compared"))
+        parts.append(_("the rest was not compared"))
     if table["unsettled"]:
-        found.append(
+        parts.append(
             ngettext(
                 "%(n)s row changed too often to be compared",
                 "%(n)s rows changed too often to be compared",
@@ -266,11 +235,11 @@ def outcome(table: dict[str, Any]) -> str:
             )
         )
     if problem := table.get("problem"):
-        found.append(_("could not tell: %(why)s", why=_(problem)))
-    return ", ".join(found)
+        parts.append(_("could not tell: %(why)s", why=_(problem)))
+    return ", ".join(parts)
 
 
-def headline(verdict: Verdict) -> str:
+def describe_verdict(verdict: Verdict) -> str:
     """Describe the result for all tables."""
     return {
         "equal": _("Both gateways have the same data."),
@@ -279,25 +248,25 @@ def headline(verdict: Verdict) -> str:
     }[verdict]
 
 
-def repair_summary(repaired: dict[str, Any]) -> str:
+def describe_repair(repaired: RepairSummary) -> str:
     """Describe a repair."""
     return _(
         "Repaired from the active gateway: %(tables)s. Changes moved to quarantine: %(n)s.",
-        tables=words.visible(", ".join(repaired["tables"])),
+        tables=escape_controls(", ".join(repaired["tables"])),
         n=number(repaired["quarantined"]),
     )
 
 
-def own(table: dict[str, Any]) -> bool:
+def is_internal_table(table: TableComparison) -> bool:
     """Return whether a table is internal. Those are shown only if they differ."""
-    return str(table["table"]).startswith("hsmx_cluster.")
+    return table["table"].startswith("hsmx_cluster.")
 
 
 # ---- bulk actions ----
 
 
 @dataclass(frozen=True)
-class ActionWords:
+class ActionTexts:
     """The wording of a bulk action.
 
     :param states: of the changes that it applies to.
@@ -312,14 +281,14 @@ class ActionWords:
     danger: bool
 
     @property
-    def state(self) -> str:
+    def describe_state(self) -> str:
         return self.states[0]
 
 
-def actions() -> dict[str, ActionWords]:
+def get_action_texts() -> dict[Action, ActionTexts]:
     """Return the wording of each bulk action."""
     return {
-        "reapply": ActionWords(
+        "reapply": ActionTexts(
             ("kept",),
             _("Apply all again …"),
             _("Apply selected again …"),
@@ -331,15 +300,15 @@ def actions() -> dict[str, ActionWords]:
             ),
             danger=False,
         ),
-        "discard": ActionWords(
+        "discard": ActionTexts(
             ("kept",),
             _("Discard all …"),
             _("Discard selected …"),
             _("Discard"),
-            _("Discarded changes are not applied. You can still list, export and restore them.") + " " + retention(),
+            _("Discarded changes are not applied. You can still list, export and restore them.") + " " + describe_retention(),
             danger=True,
         ),
-        "restore": ActionWords(
+        "restore": ActionTexts(
             ("discarded",),
             _("Restore all …"),
             _("Restore selected …"),
@@ -347,7 +316,7 @@ def actions() -> dict[str, ActionWords]:
             _("Restored changes return to quarantine."),
             danger=False,
         ),
-        "delete": ActionWords(
+        "delete": ActionTexts(
             ("discarded", "reapplied"),
             _("Delete all …"),
             _("Delete selected …"),
@@ -358,7 +327,7 @@ def actions() -> dict[str, ActionWords]:
     }
 
 
-def question(action: str, total: int) -> str:
+def format_confirmation(action: str, total: int) -> str:
     """Ask to confirm a bulk action."""
     return {
         "reapply": ngettext("Apply %(n)s change again?", "Apply %(n)s changes again?", total),
@@ -368,7 +337,7 @@ def question(action: str, total: int) -> str:
     }[action]
 
 
-def done(action: str, total: int) -> str:
+def describe_processed(action: str, total: int) -> str:
     """Report how many changes an action has processed."""
     return {
         "reapply": ngettext("%(n)s change was applied again.", "%(n)s changes were applied again.", total),
@@ -378,10 +347,10 @@ def done(action: str, total: int) -> str:
     }[action]
 
 
-def sweep(state: dict[str, Any]) -> Comparison:
+def describe_bulk_progress(state: BulkState) -> Progress:
     """Describe a running bulk job."""
-    seen = state["done"] + state["unfit"]
-    values = {"done": number(seen), "total": number(state["total"])}
+    processed = state["done"] + state["unfit"]
+    values = {"done": number(processed), "total": number(state["total"])}
     text = {
         "reapply": _("Applying changes again: %(done)s of %(total)s.", **values),
         "discard": _("Discarding changes: %(done)s of %(total)s.", **values),
@@ -389,13 +358,13 @@ def sweep(state: dict[str, Any]) -> Comparison:
         "delete": _("Deleting changes: %(done)s of %(total)s.", **values),
     }[state["action"]]
     if state["left_s"] is not None:
-        text += " " + _("About %(time)s left.", time=words.duration(state["left_s"]))
-    return Comparison(text, seen, state["total"])
+        text += " " + _("About %(time)s left.", time=format_duration(state["left_s"]))
+    return Progress(text, processed, state["total"])
 
 
-def swept(state: dict[str, Any]) -> str:
+def describe_bulk_result(state: BulkState) -> str:
     """Describe the outcome of a bulk job."""
-    text = done(state["action"], state["done"])
+    text = describe_processed(state["action"], state["done"])
     if state["unfit"]:
         text += " " + ngettext(
             "%(n)s change has a conflict and stays in quarantine.",
@@ -407,7 +376,7 @@ def swept(state: dict[str, Any]) -> str:
     return text
 
 
-def reason(kind: str) -> str:
+def describe_conflict_kind(kind: str) -> str:
     """Return why changes could not be reapplied."""
     return {
         "changed": _("The row was also changed on the active gateway"),
@@ -424,132 +393,63 @@ def reason(kind: str) -> str:
     }.get(kind, kind)
 
 
-# ---- exporting ----
-
-
-Call = Callable[..., dict[str, Any]]
-
-
-def export(call: Call, only: Filter, form: str) -> Iterator[str]:
-    """Return the lines of an export. The first page is fetched at once, so errors come before the file begins.
-
-    :param call: calls the agent.
-    """
-    only = replace(only, after=0, whole=True)
-    rows = _every_row(call, only, call("quarantine", **only.page_arguments()))
-    return as_csv(rows) if form == "csv" else as_json(rows)
-
-
-def _every_row(call: Call, only: Filter, page: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    piece = partial(call, "quarantine_value", node=only.node)
-    while True:
-        yield from (_whole(row, piece) if row["shortened"] else row for row in page["rows"])
-        if page["after"] is None:
-            return
-        page = _retry(partial(call, "quarantine"), **replace(only, after=page["after"]).page_arguments())
-
-
-def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
-    """Return a row with its shortened values fetched in full."""
-    values = {
-        which: row[which]
-        and {
-            column: _value(row["id"], which, column, piece) if value and value.endswith("…") else value
-            for column, value in row[which].items()
-        }
-        for which in VALUE_FIELDS
-    }
-    return {**row, **values, "shortened": False}
-
-
-def _value(row_id: int, which: str, column: str, piece: Call) -> str:
-    parts: list[str] = []
-    done = 0
-    length = 1
-    while done < length:
-        found = _retry(piece, row_id=row_id, which=which, column=column, offset=done)
-        if not found["text"]:
-            break
-        parts.append(found["text"])
-        done = done + len(found["text"])
-        length = found["length"]
-    return "".join(parts)
-
-
-def _retry(ask: Call, **arguments: Any) -> dict[str, Any]:
-    """Retry a failed request, because a partly written file cannot be taken back."""
-    time.sleep(EXPORT_PAUSE_S)
-    for tries_left in reversed(range(EXPORT_TRIES)):
-        try:
-            return ask(**arguments)
-        except ClusterError:
-            if not tries_left:
-                raise
-            time.sleep(EXPORT_RETRY_S)
-    raise AssertionError("unreachable")
-
-
-def as_csv(rows: Iterable[dict[str, Any]]) -> Iterator[str]:
-    """Yield rows as lines of CSV, the first with the columns' names."""
-    yield _line(COLUMNS)
-    for row in rows:
-        yield _line(row.get(name) for name in COLUMNS)
-
-
-def as_json(rows: Iterable[dict[str, Any]]) -> Iterator[str]:
-    """Yield rows as one JSON array, a row on each line."""
-    before = "["
-    for row in rows:
-        yield f"{before}\n{words.visible(json.dumps(row, ensure_ascii=False))}"
-        before = ","
-    yield "[]\n" if before == "[" else "\n]\n"
-
-
-def _line(cells: Iterable[object]) -> str:
-    line = io.StringIO()
-    csv.writer(line, lineterminator="\n").writerow(map(_text, cells))
-    return line.getvalue()
-
-
-def _text(value: object) -> str:
-    """Return the text of one cell. A guest's text must not steer a terminal, or become a spreadsheet's formula.
-
-    Many spreadsheets split lines at semicolons, whatever the quotes. The escapes are JSON's, so values stay exact.
-    """
-    text = "" if value is None else value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    text = words.visible(text).replace(";", r"\u003b")
-    return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text
-
-
 # ---- archived copies ----
 
 
-def title(kept: dict[str, Any]) -> str:
-    if kept["kept_at"]:
-        return _("Archived on %(at)s", at=format_time(kept["kept_at"]))
+def format_archive_title(archive: Archive) -> str:
+    if archive["kept_at"]:
+        return _("Archived on %(at)s", at=format_time(archive["kept_at"]))
     return _("Date unknown")
 
 
-def amount(kept: dict[str, Any]) -> str:
+def format_archive_size(archive: Archive) -> str:
     """Return the size of an archive: ``2 tables, about 52 rows, 32 kB``."""
-    tables = ngettext("%(n)s table", "%(n)s tables", kept["tables"])
-    return ", ".join((tables, ngettext("about %(n)s row", "about %(n)s rows", kept["rows"]), size(kept["bytes"])))
+    tables = ngettext("%(n)s table", "%(n)s tables", archive["tables"])
+    return ", ".join((tables, ngettext("about %(n)s row", "about %(n)s rows", archive["rows"]), format_size(archive["bytes"])))
 
 
-def look_command(database: str, name: str, copy: str) -> str:
+def format_view_command(database: str, name: str, copy: str) -> str:
     """Return the shell command, for root on that gateway, that prints an archived table."""
-    whole = ".".join(_quoted(part) for part in (name, copy))
-    return f"sudo -u postgres psql {_shell(database)} -c {_shell(f'TABLE {whole}')}"
+    whole = ".".join(_quote_identifier(part) for part in (name, copy))
+    return f"sudo -u postgres psql {_quote_for_shell(database)} -c {_quote_for_shell(f'TABLE {whole}')}"
 
 
-def dump_command(database: str, name: str) -> str:
+def format_dump_command(database: str, name: str) -> str:
     """Return the shell command, for root on that gateway, that dumps an archive to a file."""
-    return f"sudo -u postgres pg_dump --schema={_shell(name)} {_shell(database)} > aside.sql"
+    return f"sudo -u postgres pg_dump --schema={_quote_for_shell(name)} {_quote_for_shell(database)} > aside.sql"
 
 
-def _quoted(name: str) -> str:
+def _quote_identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def _shell(text: str) -> str:
+def _quote_for_shell(text: str) -> str:
     return "'" + text.replace("'", "'\\''") + "'"
+
+
+#: What templates know as ``say``. Hosts override templates, so these names stay.
+TEMPLATE_NAMES = SimpleNamespace(
+    SIGNS=SIGNS,
+    STATES=STATES,
+    actions=get_action_texts,
+    amount=format_archive_size,
+    change=describe_change,
+    changes=format_change_count,
+    dump_command=format_dump_command,
+    headline=describe_verdict,
+    included=describe_included,
+    look_command=format_view_command,
+    note=describe_note,
+    outcome=describe_table_result,
+    own=is_internal_table,
+    question=format_confirmation,
+    reason=describe_conflict_kind,
+    repair_summary=describe_repair,
+    retention=describe_retention,
+    row_name=format_row_name,
+    state=describe_state,
+    sweep=describe_bulk_progress,
+    swept=describe_bulk_result,
+    title=format_archive_title,
+    together=describe_transaction,
+)

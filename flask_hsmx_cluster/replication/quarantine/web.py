@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TypedDict
 from urllib.parse import parse_qsl, urlencode
 
 from flask import Blueprint, Response, jsonify, redirect, render_template, request, stream_with_context, url_for
@@ -12,24 +12,29 @@ from werkzeug.datastructures import MultiDict
 from wtforms import BooleanField, HiddenField
 
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
-from ...extension import state as extension
+from ...core.health.status import Status
+from ...core.node.api import EventList, GetStatus, ListEvents
+from ...core.rpc.request import ControlRequest, Reply
+from ...core.web.masks import add_mask
 from ...sentence import Sentence
-from ...text import status as words
 from ...translate import gettext as _
-from ...verbs import MAX_ROWS
 from ...web import forms
 from ...web.access import needs
 from ...web.form_fields import required
-from ...web.page import Answer, call, demand, json_error, page, show_message
+from ...web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
+from ...web.page import Answer, demand, json_error, may_administer, page, send, show_message
+from ..api import STATUS, QuarantineCount
 from ..verdict import overall_verdict, table_verdict
-from . import text as quarantine_words
-from .filter import Filter
+from ..web import has_database
+from . import api, masking, text
+from .export import export_lines
+from .filter import MAX_IDS, Filter
 
-_TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
+_CONTENT_TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 #: Example rows on the confirmation page of a bulk action.
-NAMED = 5
+MAX_EXAMPLES = 5
 #: Changes of the same transaction that a change's page lists.
-COMPANIONS = 20
+MAX_COMPANIONS = 20
 
 
 class ReapplyForm(forms.BaseForm):
@@ -42,141 +47,165 @@ class ReapplyForm(forms.BaseForm):
     sure = BooleanField()
 
 
-class AsideForm(forms.BaseForm):
+class DeleteArchiveForm(forms.BaseForm):
     """Delete an archived copy."""
 
     sure = BooleanField(validators=[required(Sentence("Tick this if the data is no longer needed."))])
 
 
+class _ReturnLink(TypedDict):
+    """The template context that leads back to the list as it was filtered. Pages and forms pass ``back`` on."""
+
+    back: str | None
+    list_url: str
+
+
 def register(blueprint: Blueprint) -> None:
-    """Add the routes to a blueprint."""
-    for path, view, method in (
-        ("/quarantine", quarantine, "GET"),
-        ("/quarantine/row", quarantine_row, "GET"),
-        ("/quarantine/export", export, "GET"),
-        ("/quarantine/reapply", reapply, "POST"),
-        ("/verify", verify_page, "GET"),
-        ("/verify", verify, "POST"),
-        ("/verify/repair", repair_data, "POST"),
-        ("/verify/progress", verify_progress, "GET"),
-        ("/aside", aside, "GET"),
-        ("/aside/delete", aside_delete_page, "GET"),
-        ("/aside/delete", aside_delete, "POST"),
-        ("/quarantine/many", sweep_page, "GET"),
-        ("/quarantine/many", sweep, "POST"),
-        ("/quarantine/many/progress", sweep_progress, "GET"),
-        ("/quarantine/many/stop", sweep_stop, "POST"),
-        ("/api/data/quarantine", api_data_quarantine, "GET"),
-        ("/api/data/quarantine/export", api_data_export, "GET"),
-        ("/api/data/quarantine/<int:row_id>", api_data_quarantine_row, "GET"),
-        ("/api/data/quarantine/sweep", api_data_swept, "GET"),
-        ("/api/data/aside", api_data_aside, "GET"),
+    """Add the routes, the menu entries and the masks."""
+    for method, path, endpoint, view in (
+        ("GET", "/quarantine", "quarantine", show_quarantine),
+        ("GET", "/quarantine/row", "quarantine_row", show_change),
+        ("GET", "/quarantine/export", "export", export_changes),
+        ("POST", "/quarantine/reapply", "reapply", reapply_change),
+        ("GET", "/verify", "verify_page", show_comparison),
+        ("POST", "/verify", "verify", start_comparison),
+        ("POST", "/verify/repair", "repair_data", start_repair),
+        ("GET", "/verify/progress", "verify_progress", show_comparison_progress),
+        ("GET", "/aside", "aside", show_archives),
+        ("GET", "/aside/delete", "aside_delete_page", confirm_archive_deletion),
+        ("POST", "/aside/delete", "aside_delete", delete_archive),
+        ("GET", "/quarantine/many", "sweep_page", confirm_bulk_action),
+        ("POST", "/quarantine/many", "sweep", start_bulk_action),
+        ("GET", "/quarantine/many/progress", "sweep_progress", show_bulk_progress),
+        ("POST", "/quarantine/many/stop", "sweep_stop", stop_bulk_action),
+        ("GET", "/api/data/quarantine", "api_data_quarantine", rest_list_changes),
+        ("GET", "/api/data/quarantine/export", "api_data_export", rest_export_changes),
+        ("GET", "/api/data/quarantine/<int:row_id>", "api_data_quarantine_row", rest_get_change),
+        ("GET", "/api/data/quarantine/sweep", "api_data_swept", rest_get_bulk_action),
+        ("GET", "/api/data/aside", "api_data_aside", rest_list_archives),
     ):
-        blueprint.add_url_rule(path, view.__name__, view, methods=[method])
+        blueprint.add_url_rule(path, endpoint, view, methods=[method])
+
+    add_menu_entry(MenuEntry(DATA_MENU, 10, Sentence("Quarantine"), "quarantine", is_offered=has_database))
+    add_menu_entry(MenuEntry(DATA_MENU, 20, Sentence("Compare the data"), "verify_page", is_offered=has_database))
+    add_menu_entry(MenuEntry(DATA_MENU, 30, Sentence("Archived data"), "aside", is_offered=has_database))
+    add_topic_query(api.QUARANTINE_TOPIC, _query_for_waiting_changes)
+
+    add_mask(api.ListChanges, masking.mask_page)
+    add_mask(api.GetChange, masking.mask_change)
+    add_mask(api.GetValue, masking.mask_value)
+    add_mask(api.GetBulkAction, masking.mask_bulk_state)
+    add_mask(api.GetComparison, masking.mask_comparison)
+    add_mask(GetStatus, masking.mask_status)
+    add_mask(ListEvents, _mask_events)
 
 
-def filter_from(fields: Mapping[str, str]) -> Filter:
+def _mask_events(reply: EventList) -> EventList:
+    return {**reply, "events": [masking.mask_event(event) for event in reply["events"]]}
+
+
+def _query_for_waiting_changes(status: Status) -> dict[str, str | None]:
+    return {"node": next((gateway["node"] for gateway in _waiting_counts(status) if gateway["waiting"]), None)}
+
+
+def _parse_filter(fields: Mapping[str, str]) -> Filter:
     """Return the filter in a query or form. The agent validates it."""
     only = Filter(fields.get("node", ""), fields.get("state", "kept"), fields.get("table", ""), fields.get("batch", ""))
     row, transaction = (fields.get(name, "0") for name in ("row", "transaction"))
-    return replace(only, row=_optional_id(row), transaction=_optional_id(transaction))
+    return replace(only, row=_parse_optional_id(row), transaction=_parse_optional_id(transaction))
 
 
-def _optional_id(text: str) -> int:
-    return row_id(text) if text.strip("-0") else 0
+def _parse_optional_id(field: str) -> int:
+    return _parse_id(field) if field.strip("-0") else 0
 
 
-def _list_query(only: Filter) -> dict[str, Any]:
+def _list_query(only: Filter) -> dict[str, str | int]:
     """Return the arguments of the list's address for a filter."""
     names = ("table", "state", "batch", "row", "transaction")
     return {name: getattr(only, name) for name in names if getattr(only, name) != getattr(Filter, name)}
 
 
-def _way_back(node: str) -> dict[str, Any]:
-    """Return the context that leads back to the list as it was filtered. Pages and forms pass ``back`` on."""
+def _return_link(node: str) -> _ReturnLink:
     query = _list_query(_clipped_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True))))
-    return {"back": urlencode(query) or None, "list_url": url_for(".quarantine", node=node, **query)}
+    build_url: Callable[..., str] = url_for  # its own keywords have other types
+    return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
 
 
-def _to_list(node: str) -> Answer:
-    return redirect(_way_back(node)["list_url"], 303)
+def _redirect_to_list(node: str) -> Answer:
+    return redirect(_return_link(node)["list_url"], 303)
 
 
-def _clipped_filter(fields: Mapping[str, str], **changes: Any) -> Filter:
-    only = filter_from(fields)
-    return replace(only, table=only.table[:200], batch=only.batch[:40], **changes)
+def _clipped_filter(fields: Mapping[str, str]) -> Filter:
+    only = _parse_filter(fields)
+    return replace(only, table=only.table[:200], batch=only.batch[:40])
 
 
-def _try_call(verb: str, **arguments: Any) -> tuple[dict[str, Any] | None, ClusterError | None]:
+def _try_send(agent_request: ControlRequest[Reply]) -> tuple[Reply | None, ClusterError | None]:
     """Return the reply or the error. A page stays usable while the peer is unreachable."""
     try:
-        return call(verb, **arguments), None
+        return send(agent_request), None
     except AgentUnavailable:
         raise
     except ClusterError as error:
         return None, error
 
 
-def gateways_of(status: dict[str, Any]) -> list[dict[str, Any]]:
+def _waiting_counts(status: Status) -> list[QuarantineCount]:
+    data = STATUS.of(status)
+    return data.get("quarantine", []) if data else []
+
+
+def _list_gateways(status: Status) -> list[QuarantineCount]:
     """Return both gateways with their quarantine counts, this gateway first."""
-    data = status["data"] or {}
-    own = status["node"]["id"]
-    found = [dict(gateway) for gateway in data.get("quarantine", [])]
-    return sorted(found, key=lambda gateway: gateway["node"] != own)
+    gateways = (gateway.copy() for gateway in _waiting_counts(status))
+    return sorted(gateways, key=lambda gateway: gateway["node"] != status["node"]["id"])
 
 
-def where_to_look(gateways: list[dict[str, Any]]) -> str:
-    """Return the first gateway with waiting rows, or else this gateway."""
-    return next((str(entry["node"]) for entry in gateways if entry["waiting"]), gateways[0]["node"] if gateways else "")
+def _choose_gateway(gateways: list[QuarantineCount]) -> str:
+    """Return the first gateway with waiting changes, or else this gateway."""
+    return next((entry["node"] for entry in gateways if entry["waiting"]), gateways[0]["node"] if gateways else "")
 
 
-def name_of(gateways: list[dict[str, Any]], node: str) -> str:
-    return next((str(gateway["name"]) for gateway in gateways if gateway["node"] == node), _("this gateway"))
+def _gateway_name(status: Status, node: str) -> str:
+    return next((entry["name"] for entry in _waiting_counts(status) if entry["node"] == node), _("this gateway"))
 
 
-def active_name(status: dict[str, Any]) -> str:
+def _active_gateway_name(status: Status) -> str:
     peer = status["peer"]
-    return str(peer["name"] if peer and status["node"]["role"] != "active" else status["node"]["name"])
+    return peer["name"] if peer and status["node"]["role"] != "active" else status["node"]["name"]
 
 
-def row_id(text: str | None) -> int:
-    """Parse a row id, or refuse the request."""
-    if not (text and text.isascii() and text.isdigit() and len(text) < 19 and int(text)):
+def _parse_id(field: str | None) -> int:
+    """Parse a change's id, or refuse the request."""
+    if not (field and field.isascii() and field.isdigit() and len(field) < 19 and int(field)):
         raise RequestRefused(_("There is no such change in quarantine."), _("Reload the list."))
-    return int(text)
-
-
-def row_ids(texts: list[str]) -> list[int]:
-    """Parse the ids of the ticked rows, or refuse the request."""
-    if not 0 < len(texts) <= 1000:
-        raise RequestRefused(_("No change was selected."), _("Select the changes, then press the button again."))
-    return [row_id(text) for text in texts]
+    return int(field)
 
 
 # ---- quarantine ----
 
 
 @needs("view")
-def quarantine() -> Answer:
+def show_quarantine() -> Answer:
     """List a gateway's quarantined rows."""
-    status = call("status")
-    gateways = gateways_of(status)
-    node = request.args.get("node") or where_to_look(gateways)
-    only = _clipped_filter(request.args, node=node, after=max(0, request.args.get("after", 0, type=int)))
+    status = send(GetStatus())
+    gateways = _list_gateways(status)
+    node = request.args.get("node") or _choose_gateway(gateways)
+    only = replace(_clipped_filter(request.args), node=node, after=max(0, request.args.get("after", 0, type=int)))
     grouped = not (only.row or only.transaction)
-    found, problem = _try_call("quarantine", **replace(only, grouped=grouped).page_arguments())
+    changes, problem = _try_send(api.ListChanges.matching(replace(only, grouped=grouped)))
     if isinstance(problem, RequestRefused) and grouped:  # an agent that still runs 0.2.0 cannot group
-        found, problem = _try_call("quarantine", **only.page_arguments())
-    swept, problem = (None, problem) if problem else _try_call("swept", node=node)
+        changes, problem = _try_send(api.ListChanges.matching(only))
+    bulk_state, problem = (None, problem) if problem else _try_send(api.GetBulkAction(node=node))
     for gateway in gateways:
-        if found is not None and gateway["node"] == node:
-            gateway["waiting"] = found["waiting"]
+        if changes is not None and gateway["node"] == node:
+            gateway["waiting"] = changes["waiting"]
     return page(
         "quarantine",
         status=status,
         gateways=gateways,
         node=node,
-        name=name_of(gateways, node),
+        name=_gateway_name(status, node),
         table=only.table,
         of=only.state,
         batch=only.batch,
@@ -184,100 +213,99 @@ def quarantine() -> Answer:
         only=only,
         query=_list_query(only),
         back=urlencode(_list_query(only)) or None,
-        sections=quarantine_words.sections(found, grouped, only.batch) if found else [],
-        found=found,
+        sections=text.group_by_table(changes, grouped, only.batch) if changes else [],
+        found=changes,
         problem=problem,
-        swept=swept,
-        say=quarantine_words,
+        swept=bulk_state,
+        say=text.TEMPLATE_NAMES,
         form=forms.ActionForm(formdata=None),
     )
 
 
 @needs("view")
-def quarantine_row() -> Answer:
+def show_change() -> Answer:
     """Show one row with its values, before and after."""
-    status = call("status")
+    status = send(GetStatus())
     node = request.args.get("node", "")
-    row = row_id(request.args.get("id"))
-    found = call("quarantine_row", row_id=row, node=node)
+    row = _parse_id(request.args.get("id"))
+    change = send(api.GetChange(row_id=row, node=node))
     return page(
         "quarantine_row",
-        **_way_back(node),
-        companions=_companions(found, node),
+        **_return_link(node),
+        companions=_list_companions(change, node),
         status=status,
         node=node,
-        name=name_of(gateways_of(status), node),
-        row=found,
-        lines=quarantine_words.lines(found),
-        say=quarantine_words,
+        name=_gateway_name(status, node),
+        row=change,
+        lines=text.compare_before_and_after(change),
+        say=text.TEMPLATE_NAMES,
         form=forms.ActionForm(formdata=None),
     )
 
 
-def _companions(row: dict[str, Any], node: str) -> list[dict[str, Any]]:
+def _list_companions(row: api.Change, node: str) -> list[api.Change]:
     """Return the first of the other changes of a change's transaction."""
-    if not quarantine_words.together(row):
+    if not text.describe_transaction(row):
         return []
-    only = Filter(node, state="", transaction=row["id"], limit=COMPANIONS)
-    listed, _problem = _try_call("quarantine", **only.page_arguments())
+    only = Filter(node, state="", transaction=row["id"], limit=MAX_COMPANIONS)
+    listed, _problem = _try_send(api.ListChanges.matching(only))
     return [other for other in listed["rows"] if other["id"] != row["id"]] if listed else []
 
 
 @needs("administer")
-def reapply() -> Answer:
+def reapply_change() -> Answer:
     """Reapply a change's transaction on the active gateway. On a conflict, show both values and ask."""
     form = ReapplyForm()
     demand(form)
     node = form.node.data or ""
-    row = row_id(form.row_id.data)
-    sure = form.overwrite.data == "1"
-    if sure and not form.sure.data:
+    row = _parse_id(form.row_id.data)
+    overwrite_offered = form.overwrite.data == "1"
+    if overwrite_offered and not form.sure.data:
         form.sure.errors = [_("Tick this box to overwrite the current row.")]
     try:
-        reply = call(
-            "reapply", row_id=row, node=node, overwrite=sure and bool(form.sure.data), seen=form.seen.data or ""
-        )
-    except DataConflict as found:
-        return _conflict_page(found, form, row, node)
-    show_message(quarantine_words.applied(reply))
-    return _to_list(node)
+        overwrite = overwrite_offered and bool(form.sure.data)
+        reply = send(api.ReapplyChange(row_id=row, node=node, overwrite=overwrite, seen=form.seen.data or ""))
+    except DataConflict as error:
+        return _render_conflict(error, form, row, node)
+    show_message(text.describe_reapplied(reply))
+    return _redirect_to_list(node)
 
 
-def _conflict_page(found: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
-    status = call("status")
-    shown = call("quarantine_row", row_id=row, node=node)
-    fresh = ReapplyForm(formdata=None, data={"row_id": str(row), "node": node, "overwrite": "1", "seen": found.seen})
-    fresh.sure.errors = list(form.sure.errors)
+def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
+    status = send(GetStatus())
+    change = send(api.GetChange(row_id=row, node=node))
+    overwrite_form = ReapplyForm(formdata=None, data={"row_id": str(row), "node": node, "overwrite": "1", "seen": error.seen})
+    overwrite_form.sure.errors = list(form.sure.errors)
     return page(
         "quarantine_conflict",
-        **_way_back(node),
-        companions=_companions(shown, node),
+        **_return_link(node),
+        companions=_list_companions(change, node),
         status=status,
-        error=found,
-        row=shown,
+        error=error,
+        row=change,
         node=node,
-        form=fresh,
-        lines=quarantine_words.conflict(found),
-        active=active_name(status),
-        say=quarantine_words,
+        form=overwrite_form,
+        lines=text.compare_conflicting_rows(error),
+        active=_active_gateway_name(status),
+        say=text.TEMPLATE_NAMES,
     ), 409
 
 
 @needs("view")
-def export() -> Answer:
-    return exported(request.args.get("format", ""))
+def export_changes() -> Answer:
+    return _export_file(request.args.get("format", ""))
 
 
-def exported(form: str) -> Response:
+def _export_file(file_format: str) -> Response:
     """Return the rows that the query asks for as a file.
 
     :raises RequestRefused: there is no such format.
     """
-    if form not in _TYPES:
+    if file_format not in _CONTENT_TYPES:
         raise RequestRefused(_("The export format must be csv or json."))
-    lines = quarantine_words.export(call, _clipped_filter(request.args, limit=MAX_ROWS), form)
-    response = Response(stream_with_context(lines), content_type=_TYPES[form])
-    response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{form}"'
+    lines = export_lines(send, replace(_clipped_filter(request.args), limit=api.MAX_ROWS), file_format)
+    response = Response(stream_with_context(lines), content_type=_CONTENT_TYPES[file_format])
+    response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{file_format}"'
     response.headers["Cache-Control"] = "no-store"
     return response
 
@@ -286,46 +314,45 @@ def exported(form: str) -> Response:
 
 
 @needs("view")
-def verify_page() -> Answer:
+def show_comparison() -> Answer:
     """Show the progress of the comparison, or its last result."""
-    return page("verify", status=call("status"), **_comparison())
+    return page("verify", status=send(GetStatus()), **_comparison_context())
 
 
 @needs("administer")
-def verify() -> Answer:
+def start_comparison() -> Answer:
     """Begin a comparison."""
     demand(forms.ActionForm())
-    call("verify")
+    send(api.StartComparison())
     return redirect(url_for(".verify_page"), 303)
 
 
 @needs("administer")
-def repair_data() -> Answer:
+def start_repair() -> Answer:
     """Begin to repair the rows that differ."""
     demand(forms.ActionForm())
-    call("repair_data")
+    send(api.StartRepair())
     return redirect(url_for(".verify_page"), 303)
 
 
 @needs("view")
-def verify_progress() -> Answer:
+def show_comparison_progress() -> Answer:
     """Return the part of the page that changes."""
-    return render_template("hsmx_cluster/parts/verify.html", words=words, **_comparison())
+    return render_template("hsmx_cluster/parts/verify.html", **_comparison_context())
 
 
-def _comparison() -> dict[str, Any]:
-    state, problem = _try_call("verified")
-    going = quarantine_words.progress(state) if state and state["under_way"] else None
-    verdict = overall_verdict(state["result"]) if state and state["result"] else None
+def _comparison_context() -> dict[str, object]:
+    comparison, problem = _try_send(api.GetComparison())
+    verdict = overall_verdict(comparison["result"]) if comparison and comparison["result"] else None
     return {
-        "compared": state,
+        "compared": comparison,
         "verdict": verdict,
         "table_verdict": table_verdict,
-        "differs": verdict == "different" or bool(state and state.get("differing_tables")),
-        "going": going,
+        "differs": verdict == "different" or bool(comparison and comparison.get("differing_tables")),
+        "going": text.describe_comparison_progress(comparison) if comparison and comparison["under_way"] else None,
         "problem": problem,
-        "say": quarantine_words,
-        "may": extension().allows("administer"),
+        "say": text.TEMPLATE_NAMES,
+        "may": may_administer(),
         "form": forms.ActionForm(formdata=None),
     }
 
@@ -334,57 +361,57 @@ def _comparison() -> dict[str, Any]:
 
 
 @needs("view")
-def aside() -> Answer:
+def show_archives() -> Answer:
     """List a gateway's archives."""
-    status = call("status")
-    gateways = gateways_of(status)
+    status = send(GetStatus())
+    gateways = _list_gateways(status)
     node = request.args.get("node") or status["node"]["id"]
-    found, problem = _try_call("aside", node=node)
+    archives, problem = _try_send(api.ListArchives(node=node))
     return page(
         "aside",
         status=status,
         gateways=gateways,
         node=node,
-        name=name_of(gateways, node),
-        found=found,
+        name=_gateway_name(status, node),
+        found=archives,
         problem=problem,
-        say=quarantine_words,
+        say=text.TEMPLATE_NAMES,
     )
 
 
 @needs("administer")
-def aside_delete_page() -> Answer:
+def confirm_archive_deletion() -> Answer:
     """Ask for confirmation."""
-    return _delete_page(AsideForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
+    return _render_deletion_form(DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
 
 
 @needs("administer")
-def aside_delete() -> Answer:
+def delete_archive() -> Answer:
     """Delete an archive."""
-    form = AsideForm()
+    form = DeleteArchiveForm()
     node = request.form.get("node", "")
     name = request.form.get("name", "")
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
-        return _delete_page(form, node, name)
+        return _render_deletion_form(form, node, name)
     demand(form)
-    gone = call("aside_delete", name=name[:63], node=node)
-    show_message(_("Deleted: %(what)s.", what=quarantine_words.amount(gone)))
+    archive = send(api.DeleteArchive(name=name[:63], node=node))
+    show_message(_("Deleted: %(what)s.", what=text.format_archive_size(archive)))
     return redirect(url_for(".aside", node=node), 303)
 
 
-def _delete_page(form: AsideForm, node: str, name: str) -> Answer:
-    status = call("status")
-    kept = next((archive for archive in call("aside", node=node)["sets"] if archive["name"] == name), None)
-    if kept is None:
+def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Answer:
+    status = send(GetStatus())
+    archive = next((archive for archive in send(api.ListArchives(node=node))["sets"] if archive["name"] == name), None)
+    if archive is None:
         raise RequestRefused(_("There is no archived data with that name."), _("Reload the list."))
     return page(
         "aside_delete",
         status=status,
         node=node,
-        name=name_of(gateways_of(status), node),
-        kept=kept,
+        name=_gateway_name(status, node),
+        kept=archive,
         form=form,
-        say=quarantine_words,
+        say=text.TEMPLATE_NAMES,
     )
 
 
@@ -392,70 +419,74 @@ def _delete_page(form: AsideForm, node: str, name: str) -> Answer:
 
 
 @needs("administer")
-def sweep_page() -> Answer:
+def confirm_bulk_action() -> Answer:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
-    status = call("status")
+    status = send(GetStatus())
     node = request.args.get("node", "")
-    action, wording = _action(request.args.get("action", ""))
+    action, wording = _parse_action(request.args.get("action", ""))
     state = request.args.get("state", "")
     state = state if state in wording.states else wording.state
     kept_at = ""
     if "all" in request.args and "id" not in request.args:
-        only = _clipped_filter(request.args, state=state, limit=NAMED, transaction=0)
-        listed = call("quarantine", **only.page_arguments())
-        only = replace(only, upto=listed["newest"])
-        selected = listed["total"]
-        total = listed.get("affected", selected)
-        named = listed["rows"]
-        kept_at = next((batch["kept_at"] for batch in listed["batches"] if batch["batch"] == only.batch), "")
+        only = replace(_clipped_filter(request.args), state=state, limit=MAX_EXAMPLES, transaction=0)
+        changes = send(api.ListChanges.matching(only))
+        only = replace(only, upto=changes["newest"])
+        selected = changes["total"]
+        total = changes.get("affected", selected)
+        examples = changes["rows"]
+        kept_at = next((batch["kept_at"] for batch in changes["batches"] if batch["batch"] == only.batch), "")
     else:
-        only = Filter(node, state, ids=_ticked(request.args), limit=1)
+        only = Filter(node, state, ids=_parse_selected_ids(request.args), limit=1)
         selected = len(only.ids)
-        counts, _problem = _try_call("quarantine", **only.page_arguments())
+        counts, _problem = _try_send(api.ListChanges.matching(only))
         total = counts.get("affected", selected) if counts else selected
-        named = [call("quarantine_row", row_id=row, node=node) for row in only.ids[:NAMED]]
+        examples = [send(api.GetChange(row_id=row, node=node)) for row in only.ids[:MAX_EXAMPLES]]
     if not total:
         raise RequestRefused(_("There is no such change in quarantine."), _("Reload the list."))
     return page(
         "sweep",
         status=status,
         node=node,
-        name=name_of(gateways_of(status), node),
+        name=_gateway_name(status, node),
         action=action,
         wording=wording,
         kept_at=kept_at,
         state=state,
         selected=selected,
-        **_way_back(node),
-        **only.bulk_arguments(),
-        named=named,
+        **_return_link(node),
+        **only.selection(),
+        named=examples,
         total=total,
-        say=quarantine_words,
+        say=text.TEMPLATE_NAMES,
         form=forms.ActionForm(formdata=None),
     )
 
 
 @needs("administer")
-def sweep() -> Answer:
+def start_bulk_action() -> Answer:
     """Start a bulk job. Its progress appears above the list."""
     demand(forms.ActionForm())
     node = request.form.get("node", "")
-    action, _found = _action(request.form.get("action", ""))
+    action, _wording = _parse_action(request.form.get("action", ""))
     only = _clipped_filter(request.form)
-    selection: dict[str, Any]
+    selection: api.BulkSelection
     if (upto := request.form.get("upto", 0, type=int)) > 0 and "id" not in request.form:
-        selection = {"upto": upto, "table": only.table, "batch": only.batch} | ({"row": only.row} if only.row else {})
+        selection = {"upto": upto, "table": only.table, "batch": only.batch}
+        if only.row:
+            selection["row"] = only.row
     else:
-        selection = {"ids": _ticked(request.form)}
+        selection = {"ids": _parse_selected_ids(request.form)}
     if action == "delete":
         selection["state"] = request.form.get("state", "")
-    call("sweep", action=action, node=node, **selection)
-    return _to_list(node)
+    send(api.StartBulkAction(action=action, node=node, **selection))
+    return _redirect_to_list(node)
 
 
-def _ticked(fields: MultiDict[str, str]) -> list[int]:
+def _parse_selected_ids(fields: MultiDict[str, str]) -> list[int]:
     """Return the ids of the ticked changes. A filter beside them is refused."""
-    ids = row_ids(fields.getlist("id"))
+    if not 0 < len(fields.getlist("id")) <= MAX_IDS:
+        raise RequestRefused(_("No change was selected."), _("Select the changes, then press the button again."))
+    ids = [_parse_id(field) for field in fields.getlist("id")]
     if any(fields.get(name, "") not in ("", "0") for name in ("all", "table", "batch", "row", "upto")):
         raise RequestRefused(
             _("Changes cannot be selected both by id and by a filter."), _("Leave out one of the two.")
@@ -464,77 +495,76 @@ def _ticked(fields: MultiDict[str, str]) -> list[int]:
 
 
 @needs("administer")
-def sweep_stop() -> Answer:
+def stop_bulk_action() -> Answer:
     """Stop the bulk job. Finished batches stay applied."""
     demand(forms.ActionForm())
     node = request.form.get("node", "")
-    call("sweep_stop", node=node)
-    return _to_list(node)
+    send(api.StopBulkAction(node=node))
+    return _redirect_to_list(node)
 
 
 @needs("view")
-def sweep_progress() -> Answer:
+def show_bulk_progress() -> Answer:
     """Return the part of the page that changes."""
     node = request.args.get("node", "")
     return render_template(
         "hsmx_cluster/parts/sweep.html",
-        words=words,
-        say=quarantine_words,
+        say=text.TEMPLATE_NAMES,
         node=node,
-        **_way_back(node),
-        swept=call("swept", node=node),
-        may=extension().allows("administer"),
+        **_return_link(node),
+        swept=send(api.GetBulkAction(node=node)),
+        may=may_administer(),
         form=forms.ActionForm(formdata=None),
     )
 
 
-def _action(action: str) -> tuple[str, quarantine_words.ActionWords]:
-    actions = quarantine_words.actions()
-    if action not in actions:
-        raise RequestRefused(_("No action was selected."), _("Press one of the buttons above the list."))
-    return action, actions[action]
+def _parse_action(field: str) -> tuple[api.Action, text.ActionTexts]:
+    for action, wording in text.get_action_texts().items():
+        if action == field:
+            return action, wording
+    raise RequestRefused(_("No action was selected."), _("Press one of the buttons above the list."))
 
 
-# ---- REST: reading. The requests that change something are in web/api.py ----
+# ---- REST: reading. The generic view serves the requests that change something ----
 
 
 @needs("view")
-def api_data_quarantine() -> Response:
+def rest_list_changes() -> Response:
     """Return a page of rows."""
     after = request.args.get("after", 0, type=int)
     limit = request.args.get("limit", Filter.limit, type=int)
-    return _reply("quarantine", **replace(filter_from(request.args), after=after, limit=limit).page_arguments())
+    return _json_reply(api.ListChanges.matching(replace(_parse_filter(request.args), after=after, limit=limit)))
 
 
 @needs("view")
-def api_data_quarantine_row(row_id: int) -> Response:
+def rest_get_change(row_id: int) -> Response:
     """Return one row with its values."""
-    return _reply("quarantine_row", row_id=row_id)
+    return _json_reply(api.GetChange(node=request.args.get("node", ""), row_id=row_id))
 
 
 @needs("view")
-def api_data_swept() -> Response:
+def rest_get_bulk_action() -> Response:
     """Return the progress of the bulk action."""
-    return _reply("swept")
+    return _json_reply(api.GetBulkAction(node=request.args.get("node", "")))
 
 
 @needs("view")
-def api_data_aside() -> Response:
+def rest_list_archives() -> Response:
     """Return a gateway's archived data."""
-    return _reply("aside")
+    return _json_reply(api.ListArchives(node=request.args.get("node", "")))
 
 
 @needs("view")
-def api_data_export() -> Response:
+def rest_export_changes() -> Response:
     """Return all rows as a file, CSV or JSON."""
     try:
-        return exported(request.args.get("format", "json"))
+        return _export_file(request.args.get("format", "json"))
     except ClusterError as error:
         return json_error(error)
 
 
-def _reply(verb: str, **arguments: Any) -> Response:
+def _json_reply(agent_request: ControlRequest[Reply]) -> Response:
     try:
-        return jsonify(call(verb, **{"node": request.args.get("node", ""), **arguments}))
+        return jsonify(send(agent_request))
     except ClusterError as error:
         return json_error(error)

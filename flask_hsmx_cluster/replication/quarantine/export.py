@@ -1,0 +1,138 @@
+"""Exports the quarantine as CSV or JSON, with every value in full."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Protocol
+
+from ...core.i18n.formats import escape_controls
+from ...core.rpc.request import ControlRequest, Reply
+from ...errors import ClusterError
+from .api import Change, ChangeList, GetValue, ListChanges
+from .filter import VALUE_FIELDS, Filter, ValueField
+
+#: Columns of the CSV, in their order; a row's values are JSON within their cells.
+COLUMNS = (
+    "id",
+    "text",
+    "schema_name",
+    "table_name",
+    "operation",
+    "committed_at",
+    "kept_at",
+    "state",
+    "note",
+    "key",
+    "new_row",
+    "old_row",
+    "shortened",
+    "source_node",
+    "term",
+    "end_lsn",
+    "batch",
+)
+#: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
+PAUSE_S = 0.02
+#: Attempts per page, and the delay between them, s.
+MAX_ATTEMPTS = 5
+RETRY_INTERVAL_S = 1.0
+
+
+class Send(Protocol):
+    """Sends a request to the agent."""
+
+    def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
+
+
+def export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
+    """Return the lines of an export. The first page is fetched at once, so errors come before the file begins."""
+    only = replace(only, after=0, whole=True)
+    changes = _fetch_changes(send, only, send(ListChanges.matching(only)))
+    return as_csv(changes) if file_format == "csv" else as_json(changes)
+
+
+def _fetch_changes(send: Send, only: Filter, page: ChangeList) -> Iterator[Change]:
+    while True:
+        for change in page["rows"]:
+            yield _with_full_values(send, only.node, change) if change["shortened"] else change
+        if page["after"] is None:
+            return
+        page = _send_with_retries(send, ListChanges.matching(replace(only, after=page["after"])))
+
+
+def _with_full_values(send: Send, node: str, change: Change) -> Change:
+    complete: Change = {**change, "shortened": False}
+    for field in VALUE_FIELDS:
+        if columns := change[field]:
+            complete[field] = {
+                column: _fetch_value(send, node, change["id"], field, column) if value and value.endswith("…") else value
+                for column, value in columns.items()
+            }
+    return complete
+
+
+def _fetch_value(send: Send, node: str, change_id: int, field: ValueField, column: str) -> str:
+    parts: list[str] = []
+    offset = 0
+    length = 1
+    while offset < length:
+        request = GetValue(node=node, row_id=change_id, which=field, column=column, offset=offset)
+        part = _send_with_retries(send, request)
+        if not part["text"]:
+            break
+        parts.append(part["text"])
+        offset += len(part["text"])
+        length = part["length"]
+    return "".join(parts)
+
+
+def _send_with_retries(send: Send, request: ControlRequest[Reply]) -> Reply:
+    """Retry a failed request, because a partly written file cannot be taken back."""
+    time.sleep(PAUSE_S)
+    for attempts_left in reversed(range(MAX_ATTEMPTS)):
+        try:
+            return send(request)
+        except ClusterError:
+            if not attempts_left:
+                raise
+            time.sleep(RETRY_INTERVAL_S)
+    raise AssertionError("unreachable")
+
+
+def as_csv(rows: Iterable[Change]) -> Iterator[str]:
+    """Yield rows as lines of CSV, the first with the columns' names."""
+    yield _format_line(COLUMNS)
+    for row in rows:
+        yield _format_line(row.get(name) for name in COLUMNS)
+
+
+def as_json(rows: Iterable[Change]) -> Iterator[str]:
+    """Yield rows as one JSON array, a row on each line."""
+    separator = "["
+    for row in rows:
+        yield f"{separator}\n{escape_controls(json.dumps(row, ensure_ascii=False))}"
+        separator = ","
+    yield "[]\n" if separator == "[" else "\n]\n"
+
+
+def _format_line(cells: Iterable[object]) -> str:
+    line = io.StringIO()
+    csv.writer(line, lineterminator="\n").writerow(map(_format_cell, cells))
+    return line.getvalue()
+
+
+def _format_cell(value: object) -> str:
+    """Return the text of one cell. A guest's text must not steer a terminal, or become a spreadsheet's formula.
+
+    Many spreadsheets split lines at semicolons, whatever the quotes. The escapes are JSON's, so values stay exact.
+    """
+    text = "" if value is None else value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    text = escape_controls(text).replace(";", r"\u003b")
+    return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text
+
+
