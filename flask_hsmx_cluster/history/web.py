@@ -9,16 +9,15 @@ from types import SimpleNamespace
 from flask import Blueprint, Response, abort, render_template, request
 
 from ..core.node.api import ListEvents
+from ..core.web.masks import add_mask
 from ..errors import ClusterError
+from ..replication.quarantine.masking import mask_event
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, page, send
 from . import drawing, support_file, text
-from .api import GetGraphs, GetHistory, GetIncident, History
-from ..core.web.masks import add_mask
-from ..replication.quarantine.masking import mask_event
-from .api import GetIncident, IncidentDetails
+from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS
 
 #: Events on one page.

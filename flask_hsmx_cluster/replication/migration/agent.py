@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..process import ReplicatorProcess
 from ...core.node.agent import Agent
+from ..process import ReplicatorProcess
 from .manager import MigrationManager
 
 

@@ -16,20 +16,20 @@ from typing import Final, Protocol
 
 from psycopg.errors import LockNotAvailable
 
+from ...core.rpc.dispatch import handles
 from ...errors import Finding, RequestRefused
 from ...linux.clock import boot_time_s
 from ...sentence import Sentence
-from ...core.rpc.dispatch import handles
-from ..peer_api import PeerForkPoint
-from ..worker_api import Confirmation
 from .. import checks, promotion, row_counts, subscriptions
 from ..catalog import Name, shared_tables
 from ..config import ReplicatorConfig
 from ..connections import Connection, fetch_one, table
 from ..names import PUBLICATIONS, SUBSCRIPTION
+from ..peer_api import PeerForkPoint
 from ..quarantine import archived_copies
 from ..quarantine.store import Slot, Source, keep
 from ..verify_task import SESSION_NAME as VERIFY_SESSION
+from ..worker_api import Confirmation
 from . import state, worker_api
 from .api import Outcome
 from .config import RENEW_TIMEOUT_S

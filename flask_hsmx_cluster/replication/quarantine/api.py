@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Annotated, Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from ...core.health.topics import Topic
-from ...sentence import Sentence
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
 from ...core.rpc.schema import Description
+from ...sentence import Sentence
 from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
 from ..api import Comparison
 from .filter import MAX_IDS, BatchId, Filter, Name, Number, State, StateName, ValueField
@@ -387,7 +387,13 @@ class StopBulkAction(
 
 
 class ListArchives(
-    OnGateway, ControlRequest[GatewayArchives], name="aside", timeout_s=30, rest="GET data/aside", own_view=True, slow=True
+    OnGateway,
+    ControlRequest[GatewayArchives],
+    name="aside",
+    timeout_s=30,
+    rest="GET data/aside",
+    own_view=True,
+    slow=True,
 ):
     """List a gateway's archived data."""
 

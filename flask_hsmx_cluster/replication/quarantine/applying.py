@@ -7,16 +7,16 @@ its own connections, and the agent repeats its request until it gets the result.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ...core.rpc.dispatch import handles
-from . import worker_api
 from ...errors import DataConflict
 from ..config import ReplicatorConfig
 from ..connections import Connection
+from . import worker_api
 from .reapply import Outcomes, Reapplier
 from .receipts import Receipts
 from .source import CHUNK_ROWS, Chain, Source

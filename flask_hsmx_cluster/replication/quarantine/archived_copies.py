@@ -87,7 +87,15 @@ def sets(connection: Connection) -> list[Archive]:
     """Return the archives, newest first."""
     found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MAX_SETS)
     return [
-        Archive(name=name, kept_at=kept_at, tables=tables, rows=rows, bytes=size, listed=_largest(connection, name), current=name == ASIDE)
+        Archive(
+            name=name,
+            kept_at=kept_at,
+            tables=tables,
+            rows=rows,
+            bytes=size,
+            listed=_largest(connection, name),
+            current=name == ASIDE,
+        )
         for name, kept_at, tables, rows, size in found
     ]
 

@@ -250,7 +250,9 @@ def _refuse_mixture(row_ids: tuple[int, ...], options: _BulkOptions) -> None:
         )
 
 
-def _run_bulk(action: api.Action, row_ids: tuple[int, ...], name: str, options: _BulkOptions, state: str = "") -> Output:
+def _run_bulk(
+    action: api.Action, row_ids: tuple[int, ...], name: str, options: _BulkOptions, state: str = ""
+) -> Output:
     node = _find_node_id(name)
     if not row_ids and not _has_filter(options):
         raise RequestRefused("No change was selected.", "Pass ids, or use --table, --resync or --all.")
@@ -293,7 +295,9 @@ def _confirm_bulk(action: api.Action, only: Filter, confirmed: bool) -> int:
 def _print_bulk_result(job: api.BulkState) -> None:
     echo(text.describe_bulk_result(job))
     for reason in job["reasons"]:
-        echo(f"  {text.describe_conflict_kind(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}")
+        echo(
+            f"  {text.describe_conflict_kind(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}"
+        )
     if job["error"]:
         echo(f"The action then failed: {job['error']} {job['remedy']}".rstrip(), err=True)
 

@@ -70,7 +70,9 @@ def _with_full_values(send: Send, node: str, change: Change) -> Change:
     for field in VALUE_FIELDS:
         if columns := change[field]:
             complete[field] = {
-                column: _fetch_value(send, node, change["id"], field, column) if value and value.endswith("…") else value
+                column: _fetch_value(send, node, change["id"], field, column)
+                if value and value.endswith("…")
+                else value
                 for column, value in columns.items()
             }
     return complete
@@ -134,5 +136,3 @@ def _format_cell(value: object) -> str:
     text = "" if value is None else value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     text = escape_controls(text).replace(";", r"\u003b")
     return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text
-
-

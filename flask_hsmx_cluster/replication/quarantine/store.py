@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import datetime, tzinfo
-from typing import Any, Final, Literal
+from typing import Any, Final
 from uuid import UUID, uuid4
 
 from psycopg import sql
@@ -461,7 +461,9 @@ def row(own: Connection, row_id: int, longest: int | None = None) -> Quarantined
     return None if found is None else QuarantinedRow(*found)
 
 
-def piece(own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int) -> tuple[str, int] | None:
+def piece(
+    own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int
+) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
 
     :param which: ``key``, ``new_row`` or ``old_row``.

@@ -305,7 +305,9 @@ def get_action_texts() -> dict[Action, ActionTexts]:
             _("Discard all …"),
             _("Discard selected …"),
             _("Discard"),
-            _("Discarded changes are not applied. You can still list, export and restore them.") + " " + describe_retention(),
+            _("Discarded changes are not applied. You can still list, export and restore them.")
+            + " "
+            + describe_retention(),
             danger=True,
         ),
         "restore": ActionTexts(
@@ -405,7 +407,9 @@ def format_archive_title(archive: Archive) -> str:
 def format_archive_size(archive: Archive) -> str:
     """Return the size of an archive: ``2 tables, about 52 rows, 32 kB``."""
     tables = ngettext("%(n)s table", "%(n)s tables", archive["tables"])
-    return ", ".join((tables, ngettext("about %(n)s row", "about %(n)s rows", archive["rows"]), format_size(archive["bytes"])))
+    return ", ".join(
+        (tables, ngettext("about %(n)s row", "about %(n)s rows", archive["rows"]), format_size(archive["bytes"]))
+    )
 
 
 def format_view_command(database: str, name: str, copy: str) -> str:

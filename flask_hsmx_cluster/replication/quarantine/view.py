@@ -6,15 +6,15 @@ import json
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
+from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ...sentence import Sentence
 from ..config import ReplicatorConfig
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..scope import Scope
-from ...core.rpc.dispatch import handles
 from . import archived_copies, store, transactions, worker_api
 from .api import Archive, ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
 from .filter import VALUE_FIELDS, Filter

@@ -11,11 +11,11 @@ from flask import Blueprint, Response, jsonify, redirect, render_template, reque
 from werkzeug.datastructures import MultiDict
 from wtforms import BooleanField, HiddenField
 
-from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ...core.health.status import Status
 from ...core.node.api import EventList, GetStatus, ListEvents
 from ...core.rpc.request import ControlRequest, Reply
 from ...core.web.masks import add_mask
+from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ...sentence import Sentence
 from ...translate import gettext as _
 from ...web import forms
@@ -274,7 +274,9 @@ def reapply_change() -> Answer:
 def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
     status = send(GetStatus())
     change = send(api.GetChange(row_id=row, node=node))
-    overwrite_form = ReapplyForm(formdata=None, data={"row_id": str(row), "node": node, "overwrite": "1", "seen": error.seen})
+    overwrite_form = ReapplyForm(
+        formdata=None, data={"row_id": str(row), "node": node, "overwrite": "1", "seen": error.seen}
+    )
     overwrite_form.sure.errors = list(form.sure.errors)
     return page(
         "quarantine_conflict",
@@ -382,7 +384,9 @@ def show_archives() -> Answer:
 @needs("administer")
 def confirm_archive_deletion() -> Answer:
     """Ask for confirmation."""
-    return _render_deletion_form(DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
+    return _render_deletion_form(
+        DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", "")
+    )
 
 
 @needs("administer")

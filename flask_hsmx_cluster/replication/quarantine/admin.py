@@ -1,0 +1,1 @@
+from .comparison import ComparisonManager as DataAdmin  # noqa: F401
