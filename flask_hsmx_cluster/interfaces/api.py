@@ -12,8 +12,8 @@ class InterfaceRow(TypedDict):
     """The own addresses of this gateway and of the other one on a port. ``stated``: the settings have an entry."""
 
     port: str
-    mine: tuple[str, ...]
-    other: tuple[str, ...]
+    mine: list[str]
+    other: list[str]
     apart: bool
     stated: bool
 
@@ -23,8 +23,8 @@ class AddressComparison(TypedDict):
 
     port: str
     gateway: str
-    wanted: tuple[str, ...]
-    present: tuple[str, ...] | None
+    wanted: list[str]
+    present: list[str] | None
     ok: bool
     text: str
 

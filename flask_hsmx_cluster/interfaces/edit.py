@@ -6,22 +6,27 @@ The peer's list of ports is untrusted: it may have any names and any length.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from ..core.health.ports import PortJson
-from ..errors import ClusterError, RequestRefused
+from ..core.settings.json_form import (
+    InterfaceJson,
+    SettingsJson,
+)
+from ..errors import ClusterError
 from ..sentence import printable_only
 from ..settings import fields
 from ..settings.addressing import PORT_NAME
+from ..settings.api import ListPeerPorts
+from ..settings.client import Send
 from ..translate import gettext as _
 from ..translate import ngettext
-from ..values import Json
 from . import config
 
 #: Unmatched ports that are reported, and the characters shown of a name.
 MAX_REPORTED = 20
-NAME_SHOWN = 32
+MAX_NAME_LENGTH = 32
 #: Kinds of dial-up ports. The access concentrator assigns their addresses.
 _DIALLED = frozenset({"ppp", "tun"})
 
@@ -74,20 +79,20 @@ class ReadBack:
 def static(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses, without malformed ones and those from DHCP or a router."""
     leased = set(port.get("leased", ()))
-    found = []
+    usable = []
     for text in port.get("addresses", ()):
         if text not in leased:
             try:
-                found.append(str(fields.interface(text)))
+                usable.append(str(fields.interface(text)))
             except ValueError:
                 continue
-    return tuple(found)
+    return tuple(usable)
 
 
-def _enterable(port: PortJson) -> tuple[str, ...]:
+def _manageable_addresses(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
-    found = static(port)
-    return found if len(found) <= config.MAX_ADDRESSES else ()
+    configured = static(port)
+    return configured if len(configured) <= config.MAX_ADDRESSES else ()
 
 
 def addresses(text: str) -> list[str]:
@@ -98,7 +103,7 @@ def addresses(text: str) -> list[str]:
     return fields.several(text, fields.interface, config.MAX_ADDRESSES)
 
 
-def cables(settings: Json, node_id: str) -> list[str]:
+def cables(settings: SettingsJson, node_id: str) -> list[str]:
     """Return the ports of a gateway's synchronisation and backup links, which have fields of their own."""
     return [
         link["ends"][node_id]["port"]
@@ -107,19 +112,19 @@ def cables(settings: Json, node_id: str) -> list[str]:
     ]
 
 
-def rows(settings: Json, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
+def rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
     """Return a row for each port that has a static address on this gateway or an entry in the settings."""
-    entries: dict[str, Json] = {item["port"]: item for item in settings.get(config.KEY, [])}
-    present = {port["name"]: _enterable(port) for port in ports if port.get("kind") not in _DIALLED}
+    entries = {item["port"]: item for item in settings.get("interfaces", [])}
+    present = {port["name"]: _manageable_addresses(port) for port in ports if port.get("kind") not in _DIALLED}
     links = cables(settings, node_id)
     names = [name for name, own in present.items() if (own or name in entries) and name not in links]
-    found = []
+    table = []
     for name in [*names, *(name for name in entries if name not in names)]:
-        entry = entries.get(name, {"addresses": {}})
+        entry = entries.get(name, {"port": name, "addresses": {}})
         mine = tuple(entry["addresses"].get(node_id) or present.get(name, ()))
         other = next((tuple(listed) for node, listed in entry["addresses"].items() if node != node_id), ())
-        found.append(Row(name, mine, other, entry.get("apart", False), name in entries))
-    return found
+        table.append(Row(name, mine, other, entry.get("apart", False), name in entries))
+    return table
 
 
 def leased_ports(ports: Iterable[PortJson]) -> list[str]:
@@ -129,166 +134,146 @@ def leased_ports(ports: Iterable[PortJson]) -> list[str]:
 
 def crowded_ports(ports: Iterable[PortJson]) -> list[str]:
     """Return the ports with more addresses than the settings can hold. The cluster does not manage them."""
-    return [port["name"] for port in ports if static(port) and not _enterable(port)]
+    return [port["name"] for port in ports if static(port) and not _manageable_addresses(port)]
 
 
-def entries(settings: Json, node_id: str, peer_id: str, typed: Iterable[Row], ports: Iterable[PortJson]) -> list[Json]:
+def entries(
+    settings: SettingsJson, node_id: str, peer_id: str, entered: Iterable[Row], ports: Iterable[PortJson]
+) -> list[InterfaceJson]:
     """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
 
     An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
     each gateway's own network settings keep managing the port.
     """
-    present = {port["name"]: _enterable(port) for port in ports}
-    before = {item["port"]: item for item in settings.get(config.KEY, [])}
-    found = dict(before)
-    for row in typed:
-        found.pop(row.port, None)
+    present = {port["name"]: _manageable_addresses(port) for port in ports}
+    before = {item["port"]: item for item in settings.get("interfaces", [])}
+    by_port = dict(before)
+    for row in entered:
+        by_port.pop(row.port, None)
         if row.mine == present.get(row.port, ()) and not row.other and row.port not in before:
             continue
         both = {node: list(listed) for node, listed in ((node_id, row.mine), (peer_id, row.other)) if listed}
         if both:
-            found[row.port] = {"port": row.port, "addresses": dict(sorted(both.items())), "apart": row.apart}
-    return [found[port] for port in sorted(found)]
+            by_port[row.port] = {"port": row.port, "addresses": dict(sorted(both.items())), "apart": row.apart}
+    return [by_port[port] for port in sorted(by_port)]
 
 
-def with_addresses(settings: Json, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None) -> Json:
+def with_addresses(
+    settings: SettingsJson, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
+) -> SettingsJson:
     """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
 
     :param by_node: addresses by node id; other nodes keep theirs.
     :param apart: None keeps the current value.
     """
-    before = settings.get(config.KEY, [])
-    entry: Json = next((item for item in before if item["port"] == port), {"addresses": {}})
+    before = settings.get("interfaces", [])
+    empty: InterfaceJson = {"port": port, "addresses": {}}
+    entry = next((item for item in before if item["port"] == port), empty)
     both = {node: list(listed) for node, listed in {**entry["addresses"], **by_node}.items() if listed}
     rest = [item for item in before if item["port"] != port]
     if both:
-        ticked = entry.get("apart", False) if apart is None else apart
-        rest.append({"port": port, "addresses": dict(sorted(both.items())), "apart": ticked})
-    return {**settings, config.KEY: sorted(rest, key=lambda item: str(item["port"]))}
+        is_apart = entry.get("apart", False) if apart is None else apart
+        rest.append({"port": port, "addresses": dict(sorted(both.items())), "apart": is_apart})
+    return {**settings, "interfaces": sorted(rest, key=lambda item: item["port"])}
 
 
-def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> Fetched:
+def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> Fetched:
     """Match the other gateway's ports with those of the section, by identical names only.
 
     :param names: of the section's rows.
     :param ports: the peer's ports.
     """
-    theirs: dict[str, list[PortJson]] = {}
+    by_name: dict[str, list[PortJson]] = {}
     for port in ports:
-        theirs.setdefault(port["name"], []).append(port)
+        by_name.setdefault(port["name"], []).append(port)
     links = cables(settings, peer_id)
-    found: dict[str, tuple[str, ...]] = {}
+    matched: dict[str, tuple[str, ...]] = {}
     unmatched = []
     for name in names:
-        why = _why_not(name, theirs.get(name, []), links)
+        why = _describe_mismatch(name, by_name.get(name, []), links)
         if why:
             unmatched.append(why)
         else:
-            found[name] = _enterable(theirs[name][0])
-    only_there = [
+            matched[name] = _manageable_addresses(by_name[name][0])
+    only_on_peer = [
         name
-        for name, same in theirs.items()
+        for name, same in by_name.items()
         if name not in names and name not in links and any(static(port) for port in same)
     ]
-    unmatched += [_only_there(name) for name in only_there[: MAX_REPORTED + 1]]
-    shown = [*unmatched[:MAX_REPORTED]]
-    if (more := len(names) - len(found) + len(only_there) - len(shown)) > 0:
-        shown.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
-    return Fetched(found, tuple(shown))
+    unmatched += [_describe_peer_only(name) for name in only_on_peer[: MAX_REPORTED + 1]]
+    messages = [*unmatched[:MAX_REPORTED]]
+    if (more := len(names) - len(matched) + len(only_on_peer) - len(messages)) > 0:
+        messages.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
+    return Fetched(matched, tuple(messages))
 
 
-def _why_not(name: str, same: Sequence[PortJson], links: Sequence[str]) -> str:
-    if not same:
+def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence[str]) -> str:
+    if not namesakes:
         return _("%(port)s is only on this gateway.", port=name)
-    if len(same) > 1:
+    if len(namesakes) > 1:
         return _("%(port)s is ambiguous: the other gateway lists it several times.", port=name)
     if name in links:
         return _("%(port)s is a sync or backup link on the other gateway.", port=name)
-    if _enterable(same[0]):
+    if _manageable_addresses(namesakes[0]):
         return ""
-    if static(same[0]):
+    if static(namesakes[0]):
         return _(
             "%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
             port=name,
             n=config.MAX_ADDRESSES,
         )
-    if same[0].get("leased"):
+    if namesakes[0].get("leased"):
         return _("%(port)s has its address from DHCP or a router on the other gateway: nothing to enter.", port=name)
     return _("%(port)s has no address on the other gateway.", port=name)
 
 
-def _only_there(name: str) -> str:
+def _describe_peer_only(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
-    shown = printable_only(name[:NAME_SHOWN], "\N{REPLACEMENT CHARACTER}")
+    safe_name = printable_only(name[:MAX_NAME_LENGTH], "\N{REPLACEMENT CHARACTER}")
     return _(
         "“%(name)s” on the other gateway is not a valid interface name.",
-        name=shown + ("…" if len(name) > NAME_SHOWN else ""),
+        name=safe_name + ("…" if len(name) > MAX_NAME_LENGTH else ""),
     )
 
 
 def read_back(
-    settings: Json, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
+    settings: SettingsJson, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
 ) -> list[ReadBack]:
     """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's; None: it has not answered.
     """
-    found = []
-    for entry in settings.get(config.KEY, []):
+    results = []
+    for entry in settings.get("interfaces", []):
         for node in settings["nodes"]:
             wanted = tuple(entry["addresses"].get(node["node_id"], ()))
             if wanted:
-                there = ports if node["node_id"] == node_id else peer_ports
-                found.append(_compared(entry["port"], node["name"], wanted, there))
-    return found
+                node_ports = ports if node["node_id"] == node_id else peer_ports
+                results.append(_compare_addresses(entry["port"], node["name"], wanted, node_ports))
+    return results
 
 
-def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None) -> ReadBack:
+def _compare_addresses(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None) -> ReadBack:
     if ports is None:
         return ReadBack(port, gateway, wanted, None, False, _("did not answer"))
-    same = next((candidate for candidate in ports if candidate["name"] == port), None)
-    if same is None:
+    match = next((candidate for candidate in ports if candidate["name"] == port), None)
+    if match is None:
         return ReadBack(port, gateway, wanted, None, False, _("has no such interface"))
-    present = static(same)
+    present = static(match)
     missing = [address for address in wanted if address not in present]
-    besides = [address for address in present if address not in wanted]
-    words = [_("has %(addresses)s", addresses=", ".join(present) or _("no address"))]
+    extra = [address for address in present if address not in wanted]
+    parts = [_("has %(addresses)s", addresses=", ".join(present) or _("no address"))]
     if missing:
-        words.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
-    if besides:
-        words.append(_("%(addresses)s is not in these settings", addresses=", ".join(besides)))
-    return ReadBack(port, gateway, wanted, present, not missing and not besides, "; ".join(words))
+        parts.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
+    if extra:
+        parts.append(_("%(addresses)s is not in these settings", addresses=", ".join(extra)))
+    return ReadBack(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
 
 
-def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[PortJson] | None, ClusterError | None]:
-    """Return the peer's ports, or the error if it does not answer. ``call`` calls the agent."""
+def ask_peer_ports(send: Send) -> tuple[list[PortJson] | None, ClusterError | None]:
+    """Return the peer's ports, or the error if it does not answer."""
     try:
-        return call("peer_ports")["ports"], None
+        return send(ListPeerPorts())["ports"], None
     except ClusterError as error:
         return None, error
-
-
-def report(
-    held: Json, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None, unanswered: ClusterError | None = None
-) -> Json:
-    """Return the section as JSON: its rows, the current addresses, and those that fetching would fill in.
-
-    :param held: the agent's answer to ``settings``.
-    :param unanswered: why the other gateway's ports are not known.
-    :raises RequestRefused: this gateway is in no cluster.
-    """
-    if not held["formed"]:
-        raise RequestRefused(_("This gateway is not in a cluster."), _("Create a cluster, or join one."))
-    settings = held["settings"]
-    node_id = held["node_id"]
-    peer_id = next((node["node_id"] for node in settings["nodes"] if node["node_id"] != node_id), "")
-    shown = rows(settings, node_id, ports)
-    peer = fetched(settings, peer_id, [row.port for row in shown], peer_ports or [])
-    return {
-        "interfaces": [asdict(row) for row in shown],
-        "read_back": [asdict(result) for result in read_back(settings, node_id, ports, peer_ports)],
-        "fetched": {port: list(found) for port, found in peer.found.items()} if peer_ports is not None else {},
-        "unmatched": list(peer.unmatched) if peer_ports is not None else [],
-        "unanswered": unanswered.as_dict() if unanswered else None,
-    }

@@ -5,17 +5,23 @@ from __future__ import annotations
 import codecs
 import re
 import unicodedata
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
+from ..core.node.api import ListPorts
+from ..core.settings.json_form import (
+    AliasJson,
+    SettingsJson,
+)
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import model, parsing, rules
+from ..settings.api import GetSettings, SaveSettings
+from ..settings.client import Send, if_formed
 from ..translate import gettext as _
 from ..translate import ngettext
-from ..values import Json
 from . import edit
 from .alias_table import ROW_LINES, SEPARATORS, Header, cells, find_header, is_prefix, may_end_a_range
-from .api import MAX_LIST
+from .api import MAX_LIST, ImportResult, ListedAlias
 from .config import MAX_ALIASES
 
 #: Longest line, characters.
@@ -54,18 +60,15 @@ class AliasList:
     :param left_out: messages about ignored titles and columns.
     """
 
-    rows: list[Json] = field(default_factory=list)
+    rows: list[AliasJson] = field(default_factory=list)
     lines: list[int] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)
 
-    def as_dict(self) -> Json:
-        """Return the preview."""
-        return {
-            "aliases": [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)],
-            "left_out": self.left_out,
-        }
+    def preview(self) -> list[ListedAlias]:
+        """Return the aliases with their line numbers."""
+        return [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)]
 
-    def by_line(self, findings: Iterable[Finding], before: Json) -> list[Finding]:
+    def by_line(self, findings: Iterable[Finding], before: SettingsJson) -> list[Finding]:
         """Return findings of the rules or the agent, each with the line that it is about.
 
         :param before: the settings to which the list is added.
@@ -85,7 +88,7 @@ def decoded(data: bytes) -> str:
     :raises ClusterError: it is too long, or in a code page, which could only be guessed.
     """
     if len(data) > MAX_FILE:
-        raise _too_long()
+        raise _too_long_error()
     try:
         if b"\0" in data[:2]:  # UTF-16 without its mark
             return data.decode("utf-16-le" if data[0] else "utf-16-be")
@@ -107,32 +110,32 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     lines = _lines(text)
     port = parsing.port(port, ports)
     headers = _headers(lines)
-    found = AliasList()
+    alias_list = AliasList()
     header = None
     titles_end = min(headers, default=None)
     if titles_end is None:
         titles_end = _first_row(lines)
-    wrong: list[Finding] = []
+    errors: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):
         if at < next_row or (at not in headers and _is_ignored(line, header)):
             continue
         if at in headers:
             header = headers[at]
-            found.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
+            alias_list.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
             continue
         try:
             if at < titles_end and _is_title(line):
                 title = _title(line, headers.get(titles_end), port, ports)
-                found.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
+                alias_list.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
                 continue
             if header and header.separator:
                 row, taken = cells(lines[at : at + ROW_LINES], header.separator)
                 next_row = at + taken
-                written, note = header.read(row, ports)
+                parsed, note = header.read(row, ports)
             else:
-                written, note = _line(_in_order(line, ports), "" if header and "port" in header.kinds else port, ports)
-            count += int(written.last) - int(written.first) + 1
+                parsed, note = _line(_in_order(line, ports), "" if header and "port" in header.kinds else port, ports)
+            count += int(parsed.last) - int(parsed.first) + 1
             if count > MAX_ALIASES:
                 raise ChecksFailed(
                     [
@@ -144,25 +147,27 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
                         )
                     ],
                 )
-            rows = edit.aliases(written, written.port or port, note, ports)
+            rows = edit.aliases(parsed, parsed.port or port, note, ports)
         except ValueError as error:
-            wrong.append(_wrong(at, line, str(error)))
+            errors.append(_line_finding(at, line, str(error)))
             continue
-        found.rows += rows
-        found.lines += [at + 1] * len(rows)
-    if wrong or not found.rows:
-        raise _refusal(wrong)
-    if len(found.left_out) > MAX_REPORTED:
-        found.left_out[MAX_REPORTED:] = [_("Further items ignored: %(n)s.", n=len(found.left_out) - MAX_REPORTED)]
-    return found
+        alias_list.rows += rows
+        alias_list.lines += [at + 1] * len(rows)
+    if errors or not alias_list.rows:
+        raise _refusal_error(errors)
+    if len(alias_list.left_out) > MAX_REPORTED:
+        alias_list.left_out[MAX_REPORTED:] = [
+            _("Further items ignored: %(n)s.", n=len(alias_list.left_out) - MAX_REPORTED)
+        ]
+    return alias_list
 
 
 def _lines(text: str) -> list[str]:
     if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
-        raise _too_long()
+        raise _too_long_error()
     for at, line in enumerate(lines):
         if len(line) > MAX_LINE:
-            raise _refusal([_wrong(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))])
+            raise _refusal_error([_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))])
     return lines
 
 
@@ -228,7 +233,7 @@ def _in_order(line: str, ports: Collection[str]) -> str:
     separator = next((sign for sign in line.strip() if sign in SEPARATORS), ",")
     try:
         (address, *rest), _taken = cells([line.strip()], separator)
-        written = parsing.parse_address(address)
+        parsed = parsing.parse_address(address)
     except ValueError:  # the separator is a part of the note
         return plain
     note: list[str] = []
@@ -238,7 +243,7 @@ def _in_order(line: str, ports: Collection[str]) -> str:
             note.append(cell)
         elif is_prefix(cell):
             address += f" {cell}"
-        elif not (port or written.port) and parsing.port(cell, ports) in ports:
+        elif not (port or parsed.port) and parsing.port(cell, ports) in ports:
             port = f"@{parsing.port(cell, ports)}"
         elif port and parsing.port(cell, ports) in ports:
             raise ValueError(
@@ -253,51 +258,51 @@ def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedA
     """Return the address of a plain line, and its note."""
     listed = line.removeprefix(f"{edit.kind('aliases')} ")
     if listed != line:  # as `network list` prints it
-        written, rest = parsing.take(listed)
+        parsed, rest = parsing.take(listed)
         name, _blank, note = rest.partition(" ")
-        return replace(written, port=parsing.port_of(written, name, ports)), note
+        return replace(parsed, port=parsing.port_of(parsed, name, ports)), note
     if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.address_in(line):
         raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;interface."))
-    written, rest = parsing.take(line)
+    parsed, rest = parsing.take(line)
     name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
     name = parsing.port(name.rstrip(",;"), ports)
-    if not written.port and name in ports and (port in ("", name) or not after):
-        written = replace(written, port=name)
+    if not parsed.port and name in ports and (port in ("", name) or not after):
+        parsed = replace(parsed, port=name)
         rest = after
-    if doubt := _ambiguity(written, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
+    if doubt := _describe_ambiguity(parsed, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
         raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
-    return written, rest.removeprefix("# ")
+    return parsed, rest.removeprefix("# ")
 
 
-def _ambiguity(written: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
+def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
     """Return why a note is ambiguous, or an empty string."""
-    if found := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
-        return _("Write %(what)s right after the address, and only once.", what=found[0][:40])
-    if second := _second_address(written, note):
+    if match := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
+        return _("Write %(what)s right after the address, and only once.", what=match[0][:40])
+    if second := _second_address(parsed, note):
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
-    if found := _LIKE_A_PIECE.match(note):
-        return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=found[0][:40])
-    found = _LIKE_A_LENGTH.search(note)
-    if found and written.prefix is None and (length := int(found[1] or found[2])) <= written.first.max_prefixlen:
+    if match := _LIKE_A_PIECE.match(note):
+        return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=match[0][:40])
+    match = _LIKE_A_LENGTH.search(note)
+    if match and parsed.prefix is None and (length := int(match[1] or match[2])) <= parsed.first.max_prefixlen:
         return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
-    words = [] if written.port else re.findall(r"\w[\w.-]*", note)
+    words = [] if parsed.port else re.findall(r"\w[\w.-]*", note)
     for name in (parsing.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
-        if name != (written.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
+        if name != (parsed.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
             return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
     return ""
 
 
-def _second_address(written: parsing.ParsedAddress, note: str) -> str:
+def _second_address(parsed: parsing.ParsedAddress, note: str) -> str:
     """Return an address in a note that may be meant as an alias, or an empty string."""
     while second := parsing.address_in(note):
         before, _second, note = note.partition(second)
         refers = _REFERS.search(before)
-        if not refers or (refers["leads"] and may_end_a_range(written, second)):
+        if not refers or (refers["leads"] and may_end_a_range(parsed, second)):
             return second
     return ""
 
 
-def _wrong(at: int, line: str, why: str) -> Finding:
+def _line_finding(at: int, line: str, why: str) -> Finding:
     return Finding(
         "malformed",
         _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
@@ -306,48 +311,56 @@ def _wrong(at: int, line: str, why: str) -> Finding:
     )
 
 
-def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
-    shown = list(wrong[:MAX_REPORTED])
-    if len(wrong) > MAX_REPORTED:
-        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - MAX_REPORTED)
-        shown.append(Finding("malformed", more, _("Correct the first errors, then try again."), "lines"))
+def _refusal_error(errors: Sequence[Finding]) -> ChecksFailed:
+    reported = list(errors[:MAX_REPORTED])
+    if len(errors) > MAX_REPORTED:
+        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(errors) - MAX_REPORTED)
+        reported.append(Finding("malformed", more, _("Correct the first errors, then try again."), "lines"))
     return ChecksFailed(
-        shown
+        reported
         or [Finding("malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")]
     )
 
 
-def _too_long() -> ChecksFailed:
+def _too_long_error() -> ChecksFailed:
     text = _("The list is too long: more than %(n)s characters or %(lines)s lines.", n=MAX_LIST, lines=MAX_LINES)
     return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
 
 
 def add(
-    call: Callable[..., Json],
+    send: Send,
     lines: str = "",
     port: str = "",
     dry_run: bool = False,
     confirm_within_s: int | None = None,
-) -> Json:
+) -> ImportResult:
     """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.
 
-    :param call: asks the agent.
     :param confirm_within_s: save on trial.
     :raises ClusterError: nothing was added.
     """
-    held = call("settings")
-    if not held["formed"]:
+    current = if_formed(send(GetSettings()))
+    if current is None:
         raise RequestRefused(_("This gateway is not in a cluster."), _("Create or join a cluster first."))
-    ports = call("ports")["ports"]
-    found = read(lines, port, {own["name"] for own in ports})
-    wanted = edit.added(held["settings"], "aliases", found.rows)
-    on_trial = {} if confirm_within_s is None else {"confirm_within_s": confirm_within_s}  # new to an older agent
+    ports = send(ListPorts())["ports"]
+    alias_list = read(lines, port, {own["name"] for own in ports})
+    wanted = edit.add_aliases(current["settings"], alias_list.rows)
+    request = SaveSettings(settings=wanted, base_revision=current["revision"])
+    if confirm_within_s is not None:  # an older agent refuses the argument
+        request = SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=confirm_within_s)
     try:
-        findings = rules.check(model.from_dict(wanted), {held["node_id"]: ports})
+        findings = rules.check(model.from_dict(wanted), {current["node_id"]: ports})
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
-        answer = {} if dry_run else call("propose", settings=wanted, base_revision=held["revision"], **on_trial)
+        saved = None if dry_run else send(request)
     except ChecksFailed as error:
-        raise ChecksFailed(found.by_line(error.findings, held["settings"])) from None
-    warnings = found.by_line((finding for finding in findings if finding.field.startswith("aliases")), held["settings"])
-    return {**answer, **found.as_dict(), "findings": [finding.as_dict() for finding in warnings]}
+        raise ChecksFailed(alias_list.by_line(error.findings, current["settings"])) from None
+    warnings = alias_list.by_line(
+        (finding for finding in findings if finding.field.startswith("aliases")), current["settings"]
+    )
+    result: ImportResult = {
+        "aliases": alias_list.preview(),
+        "left_out": alias_list.left_out,
+        "findings": [finding.as_dict() for finding in warnings],
+    }
+    return result if saved is None else {**result, **saved}

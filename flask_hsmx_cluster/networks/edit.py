@@ -7,17 +7,22 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
+from ..core.settings.json_form import (
+    AliasJson,
+    NetworkJson,
+    RouteJson,
+    SettingsJson,
+)
 from ..errors import ChecksFailed, Finding, RequestRefused
-from ..notify import config as notify_config
-from ..pppoe import config as pppoe_config
 from ..sentence import Sentence
 from ..settings import fields, parsing
 from ..settings.addressing import PORT_NAME
 from ..translate import gettext as _
-from ..values import Json
 from . import config
 
+_Row = TypeVar("_Row")
 _LIMITS = {
     "networks": config.MAX_NETWORKS,
     "aliases": config.MAX_ALIASES,
@@ -54,9 +59,9 @@ def kind(key: str) -> str:
     return {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}[key]
 
 
-def entries(settings: Json, text: str = "") -> list[Entry]:
+def entries(settings: SettingsJson, text: str = "") -> list[Entry]:
     """Return the entries that contain a text, in the order of the settings."""
-    found = [
+    all_entries = [
         *(
             Entry(
                 "networks",
@@ -69,46 +74,42 @@ def entries(settings: Json, text: str = "") -> list[Entry]:
             )
             for row in settings.get("networks", [])
         ),
-        *(
-            Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", ""))
-            for row in settings.get("aliases", [])
-        ),
+        *alias_entries(settings.get("aliases", [])),
         *(
             Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
             for row in settings.get("routes", [])
         ),
     ]
-    wanted = parsing.tidy(text).lower()
+    needle = parsing.tidy(text).lower()
     return (
-        [entry for entry in found if wanted in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
-        if wanted
-        else found
+        [entry for entry in all_entries if needle in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
+        if needle
+        else all_entries
     )
 
 
-def kept(settings: Json) -> Json:
-    """Return the parts of the settings that other pages edit, which the settings form must preserve."""
-    return {key: settings[key] for key in (*config.KEYS, pppoe_config.KEY, notify_config.KEY) if key in settings}
+def alias_entries(rows: Sequence[AliasJson]) -> list[Entry]:
+    return [Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", "")) for row in rows]
 
 
 def network(
     address: str, port: str, name: str = "", advertise: str = "", dns: str = "", ports: Collection[str] = ()
-) -> Json:
+) -> NetworkJson:
     """Parse a network.
 
     :param ports: the names of this gateway's ports.
     :raises ValueError: with a message for the user.
     """
-    written = parsing.single(address)
-    return {
-        "address": str(fields.with_prefix(written)),
-        "port": _port(written, port, ports),
-        "name": _words(name),
-        **_advertised(advertise, dns),
+    parsed = parsing.single(address)
+    row: NetworkJson = {
+        "address": str(fields.with_prefix(parsed)),
+        "port": _resolve_port(parsed, port, ports),
+        "name": _parse_label(name),
     }
+    return _with_advertisement(row, advertise, dns)
 
 
-def with_advertisements(settings: Json, name: str, advertise: str, dns: str = "") -> Json:
+def with_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
     """Return settings in which a network has other router advertisements.
 
     :param name: the gateway's address in it.
@@ -118,30 +119,22 @@ def with_advertisements(settings: Json, name: str, advertise: str, dns: str = ""
     rows = settings.get("networks", [])
     if wanted not in {_host(row["address"]) for row in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
-    advertised = _advertised(advertise, dns)
-    return {
-        **settings,
-        "networks": [
-            {**{key: row[key] for key in row if key not in ("advertise", "dns")}, **advertised}
-            if _host(row["address"]) == wanted
-            else row
-            for row in rows
-        ],
-    }
+    networks = [_with_advertisement(row, advertise, dns) if _host(row["address"]) == wanted else row for row in rows]
+    return {**settings, "networks": networks}
 
 
-def aliases(written: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[Json]:
+def aliases(parsed: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[AliasJson]:
     """Return an alias for each address that was written; without a prefix length each is a single address.
 
     :raises ValueError: with a message for the user.
     """
-    hosts = fields.hosts(written)
-    port = _port(written, port, ports)
-    note = _words(note)
+    hosts = fields.hosts(parsed)
+    port = _resolve_port(parsed, port, ports)
+    note = _parse_label(note)
     return [{"address": str(host), "port": port, "note": note} for host in hosts]
 
 
-def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> Json:
+def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> RouteJson:
     """Parse a route.
 
     :raises ValueError: with a message for the user.
@@ -153,48 +146,51 @@ def route(destination: str, via: str, port: str = "", ports: Collection[str] = (
     }
 
 
-def named(settings: Json, key: str, name: str) -> Entry:
+def named(settings: SettingsJson, key: str, name: str) -> Entry:
     """Return the network or alias with an address, without prefix length.
 
     :param key: ``networks`` or ``aliases``.
     :raises RequestRefused: it does not exist.
     """
-    found = next((entry for entry in entries(settings) if entry.key == key and entry.name == name), None)
-    if found is None:
-        raise _missing(name)
-    return found
+    match = next((entry for entry in entries(settings) if entry.key == key and entry.name == name), None)
+    if match is None:
+        raise _missing_entry_error(name)
+    return match
 
 
-def replaced(settings: Json, key: str, name: str, row: Json) -> Json:
-    """Return the settings with a network or an alias replaced.
-
-    :raises RequestRefused: it is not there.
-    """
-    named(settings, key, name)
-    return {**settings, key: [row if _host(old["address"]) == name else old for old in settings[key]]}
+def replace_network(settings: SettingsJson, name: str, row: NetworkJson) -> SettingsJson:
+    """Return the settings with a network replaced, or raise :class:`RequestRefused`."""
+    named(settings, "networks", name)
+    return {**settings, "networks": [row if _host(old["address"]) == name else old for old in settings["networks"]]}
 
 
-def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
-    """Return settings with more rows.
-
-    :raises ChecksFailed: there would be too many.
-    """
-    found = [*settings.get(key, []), *rows]
-    if len(found) > _LIMITS[key]:
-        raise ChecksFailed(
-            [
-                Finding(
-                    "count",
-                    _("At most %(n)s entries are allowed.", n=_LIMITS[key]),
-                    _("Remove the extra entries."),
-                    key,
-                )
-            ]
-        )
-    return {**settings, key: found}
+def replace_alias(settings: SettingsJson, name: str, row: AliasJson) -> SettingsJson:
+    """Return the settings with an alias replaced, or raise :class:`RequestRefused`."""
+    named(settings, "aliases", name)
+    return {**settings, "aliases": [row if _host(old["address"]) == name else old for old in settings["aliases"]]}
 
 
-def removed(settings: Json, names: Sequence[str]) -> Json:
+def add_networks(settings: SettingsJson, rows: Sequence[NetworkJson]) -> SettingsJson:
+    return {**settings, "networks": _within_limit("networks", [*settings.get("networks", []), *rows])}
+
+
+def add_aliases(settings: SettingsJson, rows: Sequence[AliasJson]) -> SettingsJson:
+    return {**settings, "aliases": _within_limit("aliases", [*settings.get("aliases", []), *rows])}
+
+
+def add_routes(settings: SettingsJson, rows: Sequence[RouteJson]) -> SettingsJson:
+    return {**settings, "routes": _within_limit("routes", [*settings.get("routes", []), *rows])}
+
+
+def _within_limit(key: str, rows: list[_Row]) -> list[_Row]:
+    """Return the rows of a list, or raise :class:`ChecksFailed` if they are too many."""
+    if len(rows) > _LIMITS[key]:
+        text = _("At most %(n)s entries are allowed.", n=_LIMITS[key])
+        raise ChecksFailed([Finding("count", text, _("Remove the extra entries."), key)])
+    return rows
+
+
+def removed(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
     """Return settings without some entries.
 
     :param names: addresses, ranges, or lines of ``network list``, whole or as a shell splits them.
@@ -206,60 +202,58 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
     text = parsing.tidy(" ".join(names))
     if not text:
         raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
-    gone: set[tuple[str, str]] = set()
+    removals: set[tuple[str, str]] = set()
     count = 0
-    most = sum(_LIMITS.values())
+    max_count = sum(_LIMITS.values())
     while text:
         try:
-            found, text = _take_entries(text, by_host)
+            matches, text = _take_entries(text, by_host)
         except ValueError as error:
-            raise _missing(text.partition(" ")[0], str(error)) from None
-        if (count := count + len(found)) > most:
-            raise RequestRefused(_("More than %(n)s entries were specified.", n=most), _("Name each entry once."))
-        gone |= {(entry.key, entry.address) for entry in found}
-    return {
-        **settings,
-        **{
-            key: [
-                row for row in settings[key] if (key, row["destination" if key == "routes" else "address"]) not in gone
-            ]
-            for key in config.KEYS
-            if key in settings
-        },
-    }
+            raise _missing_entry_error(text.partition(" ")[0], str(error)) from None
+        if (count := count + len(matches)) > max_count:
+            raise RequestRefused(_("More than %(n)s entries were specified.", n=max_count), _("Name each entry once."))
+        removals |= {(entry.key, entry.address) for entry in matches}
+    rest = settings.copy()
+    if "networks" in rest:
+        rest["networks"] = [row for row in rest["networks"] if ("networks", row["address"]) not in removals]
+    if "aliases" in rest:
+        rest["aliases"] = [row for row in rest["aliases"] if ("aliases", row["address"]) not in removals]
+    if "routes" in rest:
+        rest["routes"] = [row for row in rest["routes"] if ("routes", row["destination"]) not in removals]
+    return rest
 
 
 def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
     """Return the entries that a text names first, and the rest of it."""
     key = next((key for key in config.KEYS if text.startswith(f"{kind(key)} ")), "")
-    text = _after(kind(key), text) if key else text
-    written, rest = parsing.take(text)
-    found = []
-    for address in written.addresses():
-        name = str(address.ip if written.prefix is None else address)
-        fitting = [
+    text = _strip_prefix(kind(key), text) if key else text
+    parsed, rest = parsing.take(text)
+    matches = []
+    for address in parsed.addresses():
+        name = str(address.ip if parsed.prefix is None else address)
+        candidates = [
             entry
             for entry in by_host.get(str(address.ip), [])
             if name in (entry.name, entry.address)
             and key in ("", entry.key)
-            and written.port.lower() in ("", entry.port.lower())
+            and parsed.port.lower() in ("", entry.port.lower())
         ]
-        if not fitting:
-            raise _missing(f"{name}@{written.port}" if written.port else name)
+        if not candidates:
+            raise _missing_entry_error(f"{name}@{parsed.port}" if parsed.port else name)
         # A route to one host and an alias can be printed alike; only the route has no shorter name.
-        found.append(next((entry for entry in fitting if entry.name == name), fitting[0]))
-    last = found[-1]
-    after_port = _after(last.port, rest)
+        matches.append(next((entry for entry in candidates if entry.name == name), candidates[0]))
+    last = matches[-1]
+    after_port = _strip_prefix(last.port, rest)
     # Without the port before it, an address is the next one to remove, even if the note reads the same.
-    return found, _after(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
+    return matches, _strip_prefix(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
 
 
-def _after(words: str, text: str) -> str:
-    start = f"{parsing.tidy(words)} "
+def _strip_prefix(prefix: str, text: str) -> str:
+    start = f"{parsing.tidy(prefix)} "
     return text[len(start) :].strip() if f"{text} ".lower().startswith(start.lower()) else text
 
 
-def _missing(name: str, why: str = "") -> RequestRefused:
+def _missing_entry_error(name: str, why: str = "") -> RequestRefused:
     return RequestRefused(
         Sentence(
             "%(value)s %(why)s", value=_("There is no network, alias or route %(name)s.", name=name[:60]), why=why
@@ -268,35 +262,39 @@ def _missing(name: str, why: str = "") -> RequestRefused:
     )
 
 
-def _advertised(advertise: str, dns: str) -> Json:
+def _with_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
     if advertise not in config.ADVERTISE:
         raise ValueError(_("Choose one of the listed options."))
-    return {
-        **({"advertise": advertise} if advertise else {}),
-        **({"dns": str(fields.reference(dns))} if dns.strip() else {}),
-    }
+    changed = row.copy()
+    changed.pop("advertise", None)
+    changed.pop("dns", None)
+    if advertise:
+        changed["advertise"] = advertise
+    if dns.strip():
+        changed["dns"] = str(fields.reference(dns))
+    return changed
 
 
 def _host(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _port(written: parsing.ParsedAddress, beside: str, ports: Collection[str]) -> str:
-    if not (name := parsing.port_of(written, beside, ports)):
+def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection[str]) -> str:
+    if not (name := parsing.port_of(parsed, default, ports)):
         raise ValueError(_("Choose an interface."))
     if not PORT_NAME.fullmatch(name):
         raise ValueError(
-            _("“%(port)s” is not a valid interface name for %(address)s.", address=written.first, port=name[:40])
+            _("“%(port)s” is not a valid interface name for %(address)s.", address=parsed.first, port=name[:40])
         )
     return name
 
 
-def _words(text: str) -> str:
+def _parse_label(text: str) -> str:
     text = parsing.tidy(text)
     if len(text) > config.MAX_WORDS:
         raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_WORDS))
-    if odd := next((sign for sign in text if not sign.isprintable()), ""):
+    if unprintable := next((char for char in text if not char.isprintable()), ""):
         raise ValueError(
-            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(odd))
+            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(unprintable))
         )
     return text

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
+from ..core.health.status import AdvertisementStatus
+from ..core.i18n.formats import format_duration
 from ..sentence import Sentence
-from ..text.status import duration
 from ..translate import gettext as _
 
 #: Description of each router advertisement mode.
@@ -23,7 +21,7 @@ def kind(word: str) -> str:
     return _(_ADVERTISEMENT_MODES[word]) if word in _ADVERTISEMENT_MODES else word
 
 
-def state(port: Mapping[str, Any] | None) -> str:
+def state(port: AdvertisementStatus | None) -> str:
     """Return the state of a port's router advertisements.
 
     :param port: an entry of the status's ``router_advertisements``; None if this gateway lacks the port.
@@ -35,5 +33,7 @@ def state(port: Mapping[str, Any] | None) -> str:
     if port["last_s"] is None:
         return _("sent by the active gateway")
     return _(
-        "sent for %(since)s, the last one %(last)s ago", since=duration(port["since_s"]), last=duration(port["last_s"])
+        "sent for %(since)s, the last one %(last)s ago",
+        since=format_duration(port["since_s"] or 0),
+        last=format_duration(port["last_s"]),
     )

@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from flask import Blueprint, redirect, request, url_for
 from wtforms import Field, StringField, TextAreaField
 
+from ..core.node.api import GetStatus
+from ..core.settings.json_form import (
+    SettingsJson,
+)
 from ..errors import ChecksFailed, Finding, RequestRefused
+from ..sentence import Sentence
 from ..settings import parsing
+from ..settings.form_fields import PortField
+from ..settings.forms import RevisionForm
 from ..translate import gettext as _
-from ..values import Json
 from ..web.entries import EntryForm, EntryPage
-from ..web.form_fields import ChoiceField, PortField, clean
-from ..web.forms import RevisionForm
-from ..web.page import Answer, call, ports
+from ..web.form_fields import ChoiceField, clean
+from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..web.page import Answer, ports, send
 from . import alias_import, edit
 from . import text as advertising
 from .config import ADVERTISE
 
 #: Rows of a page.
-PAGE = 100
+PAGE_SIZE = 100
 
 
 class _NetworkForm(EntryForm):
@@ -29,28 +35,27 @@ class _NetworkForm(EntryForm):
 
     port = PortField()
 
-    #: Returns the input as entries of the settings, or raises :class:`ValueError` with a message for the user.
-    rows: Callable[[], list[Json]]
     #: The list's key in the settings.
     key = ""
     #: The field that shows findings which fit no other field.
-    first = "address"
+    fallback_field = "address"
     #: Names of this gateway's ports.
     ports: Collection[str] = ()
+    #: A pasted list of aliases, once it is parsed.
+    alias_list: alias_import.AliasList | None = None
 
     def __init__(self, **options: Any) -> None:
         super().__init__(prefix=f"{self.kind}-", **options)
 
-    def changed(self, settings: Json) -> Json:
-        if self.entry:
-            return edit.replaced(settings, self.key, self.entry, self.rows()[0])
-        return edit.added(settings, self.key, self.rows())
+    def apply_to(self, settings: SettingsJson) -> SettingsJson:
+        """Return the settings with the input, or raise :class:`ValueError` with a message for the user."""
+        raise NotImplementedError
 
     def _field(self, path: list[str]) -> Field | None:
         if path[0] in self:
             return self[path[0]]
         if path[0] == self.key:
-            return self[path[-1]] if path[-1] in self else self[self.first]
+            return self[path[-1]] if path[-1] in self else self[self.fallback_field]
         return None
 
 
@@ -64,12 +69,11 @@ class NetworkForm(_NetworkForm):
     kind = "network"
     key = "networks"
 
-    def rows(self) -> list[Json]:
-        return [
-            edit.network(
-                self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports
-            )
-        ]
+    def apply_to(self, settings: SettingsJson) -> SettingsJson:
+        row = edit.network(
+            self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports
+        )
+        return edit.replace_network(settings, self.entry, row) if self.entry else edit.add_networks(settings, [row])
 
 
 class AliasForm(_NetworkForm):
@@ -80,9 +84,10 @@ class AliasForm(_NetworkForm):
     kind = "alias"
     key = "aliases"
 
-    def rows(self) -> list[Json]:
+    def apply_to(self, settings: SettingsJson) -> SettingsJson:
         read = parsing.single if self.entry else parsing.parse_address
-        return edit.aliases(read(self.address.data), self.port.data, self.note.data, self.ports)
+        rows = edit.aliases(read(self.address.data), self.port.data, self.note.data, self.ports)
+        return edit.replace_alias(settings, self.entry, rows[0]) if self.entry else edit.add_aliases(settings, rows)
 
 
 class AliasListForm(_NetworkForm):
@@ -91,18 +96,16 @@ class AliasListForm(_NetworkForm):
     lines = TextAreaField()
     kind = "list"
     key = "aliases"
-    first = "lines"
-    #: The list, once it is parsed.
-    found: alias_import.AliasList | None = None
+    fallback_field = "lines"
 
-    def changed(self, settings: Json) -> Json:
-        self.found = alias_import.read(self.lines.data or "", self.port.data or "", self.ports)
+    def apply_to(self, settings: SettingsJson) -> SettingsJson:
+        self.alias_list = alias_import.read(self.lines.data or "", self.port.data or "", self.ports)
         self._before = settings
-        self.attach(Finding("left_out", text, "", blocking=False) for text in self.found.left_out)
-        return edit.added(settings, self.key, self.found.rows)
+        self.attach(Finding("left_out", text, "", blocking=False) for text in self.alias_list.left_out)
+        return edit.add_aliases(settings, self.alias_list.rows)
 
     def attach(self, findings: Iterable[Finding]) -> bool:
-        return super().attach(self.found.by_line(findings, self._before) if self.found else findings)
+        return super().attach(self.alias_list.by_line(findings, self._before) if self.alias_list else findings)
 
 
 class RouteForm(_NetworkForm):
@@ -112,13 +115,14 @@ class RouteForm(_NetworkForm):
     via = StringField(filters=[clean])
     kind = "route"
     key = "routes"
-    first = "destination"
+    fallback_field = "destination"
 
-    def rows(self) -> list[Json]:
-        return [edit.route(self.destination.data, self.via.data, self.port.data or "", self.ports)]
+    def apply_to(self, settings: SettingsJson) -> SettingsJson:
+        row = edit.route(self.destination.data, self.via.data, self.port.data or "", self.ports)
+        return edit.add_routes(settings, [row])
 
 
-class NetworksPage(EntryPage):
+class NetworksPage(EntryPage[_NetworkForm]):
     endpoint = "networks"
     edit_template = "network_edit"
     forms: Mapping[str, type[_NetworkForm]] = {
@@ -133,21 +137,22 @@ class NetworksPage(EntryPage):
             return super().add(kind)
         form = self.forms[kind]()
         form.base_revision.data = str(self.revision)  # the preview is checked against this revision
-        if self.validated(form) is None:
+        if self.validate_form(form) is None or form.alias_list is None:
             return self.index(form, 422)
-        return self.index(form, preview=form.found.as_dict()["aliases"])
+        return self.index(form, preview=form.alias_list.preview())
 
     def remove(self, name: str = "") -> Answer:
         """Remove the ticked entries."""
-        if not (names := request.form.getlist("names")[: 2 * PAGE]):
+        if not (names := request.form.getlist("names")[: 2 * PAGE_SIZE]):
             raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))
         return self.save_removal(lambda: edit.removed(self.settings, names))
 
-    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
+    def list_context(self, forms: Mapping[str, _NetworkForm], submitted: _NetworkForm | None) -> dict[str, object]:
         text = request.args.get("filter", "")[:64]
         own_ports = ports()
-        found = edit.entries(self.settings, text)
-        last = max(0, (len(found) - 1) // PAGE)
+        all_entries = edit.entries(self.settings)
+        matches = edit.entries(self.settings, text) if text else all_entries
+        last = max(0, (len(matches) - 1) // PAGE_SIZE)
         number = min(max(request.args.get("page", 0, type=int), 0), last)
         for form in forms.values():
             form.port.suggest(own_ports)
@@ -155,41 +160,43 @@ class NetworksPage(EntryPage):
         titles = {"networks": _("Network"), "aliases": _("IP alias"), "routes": _("Route")}
         return {
             "forms": forms,
-            "opened": sent.kind if sent else "",
+            "opened": submitted.kind if submitted else "",
             "preview": None,
             "filter": text,
-            "found": len(found),
-            "entries": found[number * PAGE : (number + 1) * PAGE],
+            "found": len(matches),
+            "entries": matches[number * PAGE_SIZE : (number + 1) * PAGE_SIZE],
             "number": number,
             "last": last,
-            "counts": {key: len(self.settings.get(key, [])) for key in titles},
+            "counts": {key: sum(entry.key == key for entry in all_entries) for key in titles},
             "title": titles.get,
             "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)},
             "advertising": advertising,
-            "advertised": {row["port"]: row for row in call("status")["router_advertisements"]} if advertises else {},
+            "advertised": {row["port"]: row for row in send(GetStatus())["router_advertisements"]}
+            if advertises
+            else {},
             "remove": RevisionForm(**self.initial()),
         }
 
-    def edit_context(self, form: EntryForm, name: str) -> Json:
+    def edit_context(self, form: _NetworkForm, name: str) -> dict[str, object]:
         form.port.suggest(ports())
         return {"form": form, "kind": form.kind, "one": edit.named(self.settings, form.key, name)}
 
-    def find(self, name: str, kind: str) -> tuple[str, Json]:
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
         entry = edit.named(self.settings, self.forms[kind].key, name)
         return kind, {**vars(entry), "name": entry.words, "note": entry.words}
 
-    def changed(self, form: EntryForm) -> Json:
+    def apply_form(self, form: _NetworkForm) -> SettingsJson:
         form.ports = {port["name"] for port in ports()}
         try:
-            wanted: Json = form.changed(self.settings)
+            return form.apply_to(self.settings)
         except ValueError as error:
             raise ChecksFailed(
-                [Finding("malformed", str(error), _("Correct it, and try again."), form.first)]
+                [Finding("malformed", str(error), _("Correct it, and try again."), form.fallback_field)]
             ) from None
-        return wanted
 
 
 def register(blueprint: Blueprint) -> None:
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 20, Sentence("IP aliases and networks"), "networks"))
     entry = "/networks/<any(network, alias):kind>/<name>"
     NetworksPage.register(
         blueprint,

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from ..values import Json
+from ..core.health.status import Status
+from .api import STATUS
 
 
-def notice(status: Json) -> str:
+def notice(status: Status) -> str:
     """Return the notice that a cluster has no enabled target, or nothing. It is no alarm: a monitor may be watching."""
-    is_silent = status["cluster"] and not status["notify"]
+    is_silent = status["cluster"] and not STATUS.of(status)
     return "Nobody is notified of alarms. Add a target with `flask cluster notify add`." if is_silent else ""

@@ -3,41 +3,56 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
 
 from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
+from ..core.node.api import GetStatus
+from ..core.settings import notify as config
+from ..core.settings.json_form import (
+    SettingsJson,
+    TargetJson,
+    read_object,
+)
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings import model
 from ..settings.fields import NamedEntries
+from ..settings.form_fields import number
+from ..settings.forms import RevisionForm
 from ..translate import gettext as _
 from ..translate import ngettext
-from ..values import Json
+from ..values import read
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
-from ..web.form_fields import ChoiceField, clean, number, trimmed
-from ..web.forms import RevisionForm
-from ..web.page import Answer, call, demand, show_message
-from . import config, rules
+from ..web.form_fields import ChoiceField, clean, trimmed
+from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..web.page import Answer, demand, send, show_message
+from . import rules
+from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
 from .parsing import normalised
 
-TARGETS = NamedEntries(
+TARGETS = NamedEntries[TargetJson](
     config.KEY,
     config.MAX_TARGETS,
+    rows=lambda settings: settings.get("notify", []),
+    with_rows=lambda settings, rows: {**settings, "notify": rows},
     missing=lambda name: _("There is no notification target %(name)s.", name=name),
     taken=lambda name: _("A target named %(name)s already exists.", name=name),
 )
-_text = trimmed(config.LONGEST + 1)
-_long_text = trimmed(config.MAX_URL_LENGTH + 1)
+_trim_text = trimmed(config.LONGEST + 1)
+_trim_url = trimmed(config.MAX_URL_LENGTH + 1)
+#: :func:`check_target` checks the values, and names the field that is wrong.
+_UncheckedTarget = Annotated[TargetJson, read_object]
 
 
 class TargetForm(EntryForm):
     """The fields that every kind of target has."""
 
-    defaults = {**vars(config.Target("", "", "")), "recipients": ""}
+    defaults = {**vars(config.Target()), "recipients": ""}
     name = StringField(filters=[clean])
-    address = StringField(filters=[_long_text])
+    address = StringField(filters=[_trim_url])
     least = ChoiceField(default="warning")
     repeat_min = number(config.REPEAT_MIN)
     remind_h = number(config.REMIND_H)
@@ -53,18 +68,19 @@ class TargetForm(EntryForm):
             ("info", _("Info, warning and critical")),
         ]
 
-    def row(self) -> Json:
-        return normalised({**super().row(), "kind": self.kind})
+    def row(self) -> TargetJson:
+        row: TargetJson = read(_UncheckedTarget, normalised({**self.entered_values(), "kind": self.kind}))
+        return row
 
 
 class MailForm(TargetForm):
     kind = "mail"
     security = ChoiceField(default="starttls")
-    user = StringField(filters=[_text])
+    user = StringField(filters=[_trim_text])
     password = PasswordField()
-    sender = StringField(filters=[_text])
-    recipients = StringField(filters=[_long_text])
-    fingerprint = StringField(filters=[_text])
+    sender = StringField(filters=[_trim_text])
+    recipients = StringField(filters=[_trim_url])
+    fingerprint = StringField(filters=[_trim_text])
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -78,39 +94,45 @@ class MailForm(TargetForm):
 class WebhookForm(TargetForm):
     kind = "webhook"
     password = PasswordField()
-    fingerprint = StringField(filters=[_text])
+    fingerprint = StringField(filters=[_trim_text])
 
 
 class SyslogForm(TargetForm):
     kind = "syslog"
 
 
-class TargetsPage(EntryPage):
+class TargetsPage(EntryPage[TargetForm]):
     endpoint = "notifications"
     edit_template = "notification_edit"
-    entries = TARGETS
     forms = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
 
-    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
-        status = call("status")
+    def list_context(self, forms: Mapping[str, TargetForm], submitted: TargetForm | None) -> dict[str, object]:
+        status = send(GetStatus())
         return {
             "status": status,
             "forms": list(forms.values()),
-            "opened": sent.kind if sent else "",
+            "opened": submitted.kind if submitted else "",
             "targets": TARGETS.rows(self.settings),
-            "standing": TARGETS.by_name(status),
+            "standing": {state["name"]: state for state in STATUS.of(status)},
             "edits": {"in_words": describe_state},
         }
 
-    def find(self, name: str, kind: str) -> tuple[str, Json]:
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
         row = TARGETS.named(self.settings, name)
         return row["kind"], {**row, "recipients": ", ".join(row["recipients"])}
 
-    def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
+    def apply_form(self, form: TargetForm) -> SettingsJson:
+        return TARGETS.saved(self.settings, form.row(), new=not form.entry)
+
+    def remove(self, name: str) -> Answer:
+        return self.save_removal(lambda: TARGETS.removed(self.settings, name))
+
+    def check(self, form: TargetForm, wanted: SettingsJson) -> list[Finding]:
         return check_target(form.row(), wanted, self.settings)
 
 
 def register(blueprint: Blueprint) -> None:
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 40, Sentence("Notifications"), "notifications"))
     target = "/notifications/target/<name>"
     TargetsPage.register(
         blueprint,
@@ -127,13 +149,13 @@ def register(blueprint: Blueprint) -> None:
 def test_target(name: str) -> Answer:
     """Send a test message, and show the server's reply."""
     demand(RevisionForm())
-    answer = call("notify_test", name=name)
-    show_message(describe_test(name, answer), "ok" if answer["delivered"] else "bad")
-    return TargetsPage.to_list()
+    report = send(SendTestMessage(name=name))
+    show_message(describe_test(name, report), "ok" if report["delivered"] else "bad")
+    return TargetsPage.redirect_to_list()
 
 
-def check_target(row: Json, wanted: Json, present: Json) -> list[Finding]:
-    """Return the findings about a typed target.
+def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -> list[Finding]:
+    """Return the findings about an entered target.
 
     :param wanted: the settings with it; ``present``: those in force.
     """
@@ -145,7 +167,7 @@ def check_target(row: Json, wanted: Json, present: Json) -> list[Finding]:
     return [finding for finding in findings if finding.field.startswith(path)]
 
 
-def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
+def describe_state(row: TargetJson, state: TargetStatus | None) -> tuple[str, str, str]:
     """Return sign, kind (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
     if not row["enabled"]:
         return "–", "", _("Disabled.")
@@ -177,17 +199,17 @@ def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
     return "✓", "ok", _("Everything was delivered.")
 
 
-def describe_test(name: str, answer: Json) -> str:
-    if answer["delivered"]:
+def describe_test(name: str, report: DeliveryReport) -> str:
+    if report["delivered"]:
         return _(
             "Test from %(gateway)s to %(name)s: delivered. %(answer)s",
             name=name,
-            gateway=answer["gateway"],
-            answer=answer["answer"],
+            gateway=report["gateway"],
+            answer=report["answer"],
         )
     return _(
         "Test from %(gateway)s to %(name)s: not delivered. %(answer)s",
         name=name,
-        gateway=answer["gateway"],
-        answer=answer["answer"],
+        gateway=report["gateway"],
+        answer=report["answer"],
     )

@@ -7,76 +7,99 @@ from collections.abc import Mapping
 from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
+from ..core.node.api import GetStatus
+from ..core.settings import pppoe as config
+from ..core.settings.json_form import (
+    ConnectionJson,
+    SettingsJson,
+)
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings.fields import NamedEntries
+from ..settings.form_fields import PortField, number
+from ..settings.forms import RevisionForm
 from ..translate import gettext as _
-from ..values import Json
+from ..values import read
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
-from ..web.form_fields import PortField, clean, number, parsed_by, trimmed
-from ..web.forms import RevisionForm
-from ..web.page import Answer, call, demand, ports, show_message
-from . import config
+from ..web.form_fields import clean, parsed_by, trimmed
+from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..web.page import Answer, demand, ports, send, show_message
+from .api import STATUS, SetConnection
 
-CONNECTIONS = NamedEntries(
+CONNECTIONS = NamedEntries[ConnectionJson](
     config.KEY,
     config.MAX_CONNECTIONS,
+    rows=lambda settings: settings.get("pppoe", []),
+    with_rows=lambda settings, rows: {**settings, "pppoe": rows},
     missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
     taken=lambda name: _("A connection named %(name)s already exists.", name=name),
 )
-_text = trimmed(config.LONGEST + 1)
+_trim_text = trimmed(config.LONGEST + 1)
 
 
 @parsed_by
-def _printable(text: str) -> None:
+def _require_printable(text: str) -> None:
     """Check a text for pppd. The message does not repeat it: it may be a password."""
     if len(text.encode()) > config.LONGEST or not text.isprintable():
         raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.LONGEST))
 
 
 class PPPoEForm(EntryForm):
-    defaults = vars(config.Connection("", "", "", ""))
+    defaults = vars(config.Connection())
     name = StringField(filters=[clean])
     port = PortField()
-    user = StringField(filters=[_text], validators=[_printable])
-    password = PasswordField(validators=[_printable])
-    service = StringField(filters=[_text], validators=[_printable])
-    concentrator = StringField(filters=[_text], validators=[_printable])
+    user = StringField(filters=[_trim_text], validators=[_require_printable])
+    password = PasswordField(validators=[_require_printable])
+    service = StringField(filters=[_trim_text], validators=[_require_printable])
+    concentrator = StringField(filters=[_trim_text], validators=[_require_printable])
     mtu = number(config.MTU)
     default_route = BooleanField(default=True)
     enabled = BooleanField(default=True)
 
+    def row(self) -> ConnectionJson:
+        return read(ConnectionJson, self.entered_values())
 
-class PPPoEPage(EntryPage):
+
+class PPPoEPage(EntryPage[PPPoEForm]):
     endpoint = "pppoe"
     edit_template = "pppoe_edit"
-    entries = CONNECTIONS
     forms = {"": PPPoEForm}
 
-    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
+    def list_context(self, forms: Mapping[str, PPPoEForm], submitted: PPPoEForm | None) -> dict[str, object]:
         (form,) = forms.values()
-        status = call("status")
+        status = send(GetStatus())
         form.port.suggest(ports())
         return {
             "status": status,
             "form": form,
-            "opened": sent is not None,
+            "opened": submitted is not None,
             "connections": CONNECTIONS.rows(self.settings),
-            "standing": CONNECTIONS.by_name(status),
-            "edits": {"sign": _sign, "unknown": unknown_state},
+            "standing": {state["name"]: state for state in STATUS.of(status)},
+            "edits": {"sign": _sign_and_kind, "unknown": unknown_state},
         }
 
-    def edit_context(self, form: EntryForm, name: str) -> Json:
+    def edit_context(self, form: PPPoEForm, name: str) -> dict[str, object]:
         form.port.suggest(ports())  # a port that only the peer has is accepted, too
         return super().edit_context(form, name)
 
-    def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
+        return kind, CONNECTIONS.named(self.settings, name)
+
+    def apply_form(self, form: PPPoEForm) -> SettingsJson:
+        return CONNECTIONS.saved(self.settings, form.row(), new=not form.entry)
+
+    def remove(self, name: str) -> Answer:
+        return self.save_removal(lambda: CONNECTIONS.removed(self.settings, name))
+
+    def check(self, form: PPPoEForm, wanted: SettingsJson) -> list[Finding]:
         path = CONNECTIONS.path(wanted, form.row()["name"])
         findings = super().check(form, wanted)
         return [finding for finding in findings if finding.blocking or finding.field.startswith(path)]
 
 
 def register(blueprint: Blueprint) -> None:
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 30, Sentence("PPPoE connections"), "pppoe"))
     PPPoEPage.register(
         blueprint,
         index=("/pppoe", "pppoe"),
@@ -92,19 +115,19 @@ def register(blueprint: Blueprint) -> None:
 def command_pppoe(name: str, wish: str) -> Answer:
     """Connect or disconnect."""
     demand(RevisionForm())
-    call("pppoe", name=name, connect=wish == "connect")
+    send(SetConnection(name=name, connect=wish == "connect"))
     if wish == "connect":
         show_message(_("%(name)s is being dialled.", name=name), "info")
     else:
         show_message(_("%(name)s is disconnected until you connect it or a failover occurs.", name=name))
-    return PPPoEPage.to_list()
+    return PPPoEPage.redirect_to_list()
 
 
 def unknown_state() -> str:
     return _("Status not known yet")
 
 
-def _sign(state: str) -> tuple[str, str]:
+def _sign_and_kind(state: str) -> tuple[str, str]:
     """Return sign and kind (``ok``, ``warn``, ``bad`` or empty) of a connection's state."""
     return {
         "up": ("✓", "ok"),

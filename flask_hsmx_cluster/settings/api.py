@@ -37,13 +37,11 @@ class ConflictingRevision(TypedDict):
     mine: bool
 
 
-@named("HeldSettings")
-class CurrentSettings(TypedDict):
-    """The settings in force, without passwords. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
+class CurrentRevision(TypedDict):
+    """What is known about the settings in force. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
 
     formed: bool
     node_id: str
-    settings: SettingsJson | None
     revision: int
     author: str
     changed_at: str
@@ -51,6 +49,13 @@ class CurrentSettings(TypedDict):
     unconfirmed: NotRequired[UnconfirmedRevision | None]
     pending: bool
     conflict: ConflictingRevision | None
+
+
+@named("HeldSettings")
+class CurrentSettings(CurrentRevision):
+    """The settings in force, without passwords; None outside of a cluster."""
+
+    settings: SettingsJson | None
 
 
 class GetSettings(ControlRequest[CurrentSettings], name="settings", rest="GET settings"):

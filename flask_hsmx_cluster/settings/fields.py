@@ -8,38 +8,45 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Generic, TypeVar
 
+from ..core.settings.json_form import (
+    ConnectionJson,
+    LinkEndJson,
+    SettingsJson,
+    TargetJson,
+    VirtualIPJson,
+)
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..translate import gettext as _
-from ..values import Address, AnyNetwork, Interface, Json
+from ..values import Address, AnyNetwork, Interface
 from . import parsing
 from .addressing import address_fault
 from .model import MAX_REFERENCES
 
 #: Longest address of the peer, characters.
-ADDRESS_MAX = 64
+MAX_PEER_ADDRESS_LENGTH = 64
 
 
-def hosts(written: parsing.ParsedAddress) -> list[Interface]:
+def hosts(parsed: parsing.ParsedAddress) -> list[Interface]:
     """Return the parsed addresses. Each must be a valid host address."""
-    found = written.addresses()
-    for host in found:
+    addresses = parsed.addresses()
+    for host in addresses:
         if fault := address_fault(host):
             raise ValueError(_("The address %(address)s %(fault)s.", address=host.ip, fault=fault))
-    return found
+    return addresses
 
 
-def with_prefix(written: parsing.ParsedAddress) -> Interface:
+def with_prefix(parsed: parsing.ParsedAddress) -> Interface:
     """Return one address, whose prefix length must have been written."""
-    if written.prefix is None:
+    if parsed.prefix is None:
         raise ValueError(
             _(
                 "Add the prefix length, for example %(example)s.",
-                example=f"{written.first}/{24 if written.first.version == 4 else 64}",
+                example=f"{parsed.first}/{24 if parsed.first.version == 4 else 64}",
             )
         )
-    return hosts(written)[0]
+    return hosts(parsed)[0]
 
 
 def interface(text: str, port: str = "") -> Interface:
@@ -52,10 +59,10 @@ def interface(text: str, port: str = "") -> Interface:
 
 def reference(text: str) -> Address:
     """Read an address without prefix length."""
-    written = _parse_on_port("", text)
-    if written.prefix is not None:
-        raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=written.first))
-    return hosts(written)[0].ip
+    parsed = _parse_on_port("", text)
+    if parsed.prefix is not None:
+        raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=parsed.first))
+    return hosts(parsed)[0].ip
 
 
 def network(text: str) -> AnyNetwork:
@@ -63,35 +70,35 @@ def network(text: str) -> AnyNetwork:
     why = ""
     example = "10.77.0.0/16"
     try:
-        written = _parse_on_port("", text)
+        parsed = _parse_on_port("", text)
     except ValueError as error:
         why = f"{error} "
     else:
-        if written.prefix is not None:
-            found = written.addresses()[0].network
-            if found.network_address == written.first:
-                return found
-            example = str(found)
+        if parsed.prefix is not None:
+            parsed_network = parsed.addresses()[0].network
+            if parsed_network.network_address == parsed.first:
+                return parsed_network
+            example = str(parsed_network)
     raise ValueError(why + _("Write the network with its prefix length, for example %(example)s.", example=example))
 
 
-def several(text: str, read: Callable[[str], object], most: int) -> list[str]:
+def several(text: str, read: Callable[[str], object], max_count: int) -> list[str]:
     """Read a few addresses that commas, semicolons, blanks or line ends separate."""
-    too_many = ValueError(_("At most %(n)s addresses.", n=most))
-    if len(text.strip()) > most * parsing.MAX_ADDRESS_LENGTH:
-        raise too_many
+    too_many_error = ValueError(_("At most %(n)s addresses.", n=max_count))
+    if len(text.strip()) > max_count * parsing.MAX_ADDRESS_LENGTH:
+        raise too_many_error
     rest = parsing.tidy(text).lstrip(" ,;")
-    found: list[str] = []
+    addresses: list[str] = []
     while rest:
-        if len(found) == most:
-            raise too_many
+        if len(addresses) == max_count:
+            raise too_many_error
         try:
-            _written, after = parsing.take(rest)
-            found.append(str(read(rest.removesuffix(after))))
+            _parsed, after = parsing.take(rest)
+            addresses.append(str(read(rest.removesuffix(after))))
         except ValueError as error:
             raise ValueError(f"{rest.replace(',', ' ').split()[0][:40]}: {error}") from None
         rest = after
-    return found
+    return addresses
 
 
 def references(text: str) -> list[str]:
@@ -99,29 +106,29 @@ def references(text: str) -> list[str]:
     return several(text, reference, MAX_REFERENCES)
 
 
-def end(text: str) -> dict[str, Any]:
+def end(text: str) -> LinkEndJson:
     """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end."""
     if not text.partition("@")[2].strip():
         raise ValueError(_("Write ADDRESS/PREFIX@INTERFACE, for example 192.168.254.1/30@sync0."))
-    written = parsing.single(text)
-    return {"port": written.port, "address": str(with_prefix(written))}
+    parsed = parsing.single(text)
+    return {"port": parsed.port, "address": str(with_prefix(parsed))}
 
 
-def virtual_ip(text: str) -> dict[str, Any]:
+def virtual_ip(text: str) -> VirtualIPJson:
     """Read a virtual IP, such as ``10.0.0.100/24@lan0``, with ``,off-subnet`` and ``,virtual-mac`` if wanted."""
     where, *options = text.split(",")
-    ticks = {parsing.tidy(option).lower() for option in options}
-    if unknown := ticks - {"off-subnet", "virtual-mac"}:
+    flags = {parsing.tidy(option).lower() for option in options}
+    if unknown := flags - {"off-subnet", "virtual-mac"}:
         raise ValueError(
             _("There is no option %(name)s. The options are off-subnet and virtual-mac.", name=min(unknown))
         )
-    return {**end(where), "off_subnet": "off-subnet" in ticks, "virtual_mac": "virtual-mac" in ticks}
+    return {**end(where), "off_subnet": "off-subnet" in flags, "virtual_mac": "virtual-mac" in flags}
 
 
 def peer(text: str) -> str:
     """Read the address of the peer's web app, with an optional TCP port."""
     text = parsing.tidy(text)
-    if len(text) > ADDRESS_MAX:
+    if len(text) > MAX_PEER_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address."))
     if text.startswith("["):
         host, bracket, port = text[1:].partition("]")
@@ -141,43 +148,45 @@ def peer(text: str) -> str:
 
 def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
     """Read one address. Refuse an ``@port`` other than the given one, because it would be ignored."""
-    written = parsing.single(text)
-    if parsing.port_of(written, port) and not port:
-        raise ValueError(_("This field takes no interface. Remove @%(port)s.", port=written.port))
-    return written
+    parsed = parsing.single(text)
+    if parsing.port_of(parsed, port) and not port:
+        raise ValueError(_("This field takes no interface. Remove @%(port)s.", port=parsed.port))
+    return parsed
+
+
+Row = TypeVar("Row", ConnectionJson, TargetJson)
 
 
 @dataclass(frozen=True)
-class NamedEntries:
+class NamedEntries(Generic[Row]):
     """Edits a list of named entries in settings that are in dict form, without passwords. Arguments are not changed.
 
-    :param key: the list's key in the settings and in the status.
+    :param key: the list's key in the settings.
+    :param rows: returns the list; ``with_rows``: returns the settings with another list.
     :param missing: returns the message for an unknown name; ``taken``: for a name in use.
     """
 
     key: str
     limit: int
+    rows: Callable[[SettingsJson], list[Row]]
+    with_rows: Callable[[SettingsJson, list[Row]], SettingsJson]
     missing: Callable[[str], str]
     taken: Callable[[str], str]
 
-    def rows(self, settings: Json) -> list[Json]:
-        return settings.get(self.key) or []
+    def by_name(self, settings: SettingsJson) -> dict[str, Row]:
+        return {row["name"]: row for row in self.rows(settings)}
 
-    def by_name(self, source: Json) -> dict[str, Json]:
-        """Return the entries in the settings, or their states in the status."""
-        return {row["name"]: row for row in self.rows(source)}
-
-    def named(self, settings: Json, name: str) -> Json:
+    def named(self, settings: SettingsJson, name: str) -> Row:
         """Return an entry, or raise :class:`RequestRefused`."""
         if (row := self.by_name(settings).get(name)) is None:
             raise RequestRefused(self.missing(name[:40]), _("Reload the list."))
         return row
 
-    def path(self, settings: Json, name: str) -> str:
+    def path(self, settings: SettingsJson, name: str) -> str:
         """Return the prefix of ``Finding.field`` for an entry."""
         return f"{self.key}.{list(self.by_name(settings)).index(name)}."
 
-    def saved(self, settings: Json, row: Json, *, new: bool) -> Json:
+    def saved(self, settings: SettingsJson, row: Row, *, new: bool) -> SettingsJson:
         """Return the settings with an entry added or replaced. An empty password keeps the stored one.
 
         :raises ChecksFailed: a new entry's name is in use, or the list is full.
@@ -195,9 +204,9 @@ class NamedEntries:
             raise ChecksFailed(
                 [Finding("count", _("At most %(n)s entries are allowed.", n=self.limit), _("Remove one first."))]
             )
-        return {**settings, self.key: list({**rows, name: row}.values())}
+        return self.with_rows(settings, list({**rows, name: row}.values()))
 
-    def removed(self, settings: Json, name: str) -> Json:
+    def removed(self, settings: SettingsJson, name: str) -> SettingsJson:
         """Return the settings without an entry, or raise :class:`RequestRefused`."""
         self.named(settings, name)
-        return {**settings, self.key: [row for row in self.rows(settings) if row["name"] != name]}
+        return self.with_rows(settings, [row for row in self.rows(settings) if row["name"] != name])

@@ -1,4 +1,4 @@
-"""Saving with a way back, for every page that can cut off its operator.
+"""Reviews settings and saves them on trial, for every page that can cut off its operator.
 
 The form's button says how to save, by the field ``action``:
 
@@ -17,25 +17,32 @@ from __future__ import annotations
 
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 from urllib.parse import urlsplit
 
 from flask import abort, make_response, request, url_for
 
+from ..core.health.status import Status, TrialRevision, UnconfirmedRevision
+from ..core.health.text import describe_unprobed
+from ..core.node.api import GetStatus
+from ..core.settings.json_form import (
+    SettingsJson,
+)
 from ..errors import ClusterError
 from ..translate import gettext as _
-from ..values import Json
 from ..web.forms import ActionForm
-from ..web.page import call, page, ports, show_message
+from ..web.page import page, ports, send, show_message
 from . import differences
+from .api import DifferenceList, SaveResult, SaveSettings
+from .client import FormedSettings
 from .model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
 from .warnings import virtual_mac_warnings
 
-WITHIN_S = CONFIRM_WITHIN_S[1]
+CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
 
 
 class AddressChange(NamedTuple):
-    """An address that goes.
+    """An address that a change removes.
 
     :param url: the cluster page at the address to use instead.
     :param yours: the present request has come through the old address.
@@ -47,25 +54,41 @@ class AddressChange(NamedTuple):
     yours: bool
 
 
-def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -> Json:
+class Changes(DifferenceList):
+    """What ``parts/revision_changes.html`` shows. ``within_s`` is None if the change needs no confirmation."""
+
+    moves: list[AddressChange]
+    within_s: int | None
+
+
+class Banner(TypedDict):
+    """What ``parts/revision_trial.html`` shows. ``back`` is how the page's own address changes on a rollback."""
+
+    waiting: UnconfirmedRevision | None
+    reverted: TrialRevision | None
+    form: ActionForm | None
+    back: AddressChange | None
+
+
+def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, editable: bool = False) -> SaveResult:
     """Save settings as the form's button says, and return the agent's answer. A review ends the request instead.
 
-    :param held: the agent's answer to ``settings``, on which they are based.
+    :param current: the settings that the change is based on.
     :param editable: the view shows its form again for the action ``edit``.
     """
     action = request.form.get("action")
     if action in ("review", "try"):
-        shown = changes(held, wanted)
-        shown["warnings"] = virtual_mac_warnings(held["settings"], wanted, call)
-        risky = shown["warnings"] or any(move.yours for move in shown["moves"])
-        if shown["differences"] and (action == "review" or risky):
+        preview = preview_changes(current, wanted)
+        warnings = virtual_mac_warnings(current["settings"], wanted, send)
+        risky = warnings or any(move.yours for move in preview["moves"])
+        if preview["differences"] and (action == "review" or risky):
             fields = [(name, value) for name, value in request.form.items(multi=True) if name != "action"]
             abort(
                 make_response(
                     page(
                         "revision_review",
-                        held=held,
-                        changes=shown,
+                        held=current,
+                        changes={**preview, "warnings": warnings},
                         fields=fields,
                         cancel_url=cancel_url,
                         editable=editable,
@@ -73,52 +96,73 @@ def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -
                     )
                 )
             )
-    on_trial = trial_arguments(held) if action in ("review", "try", "apply") and _needs_trial(held, wanted) else {}
-    return call("propose", settings=wanted, base_revision=held["revision"], **on_trial)
+    if action in ("review", "try", "apply") and _needs_trial(current, wanted):
+        if "unconfirmed" in current:  # an agent that has not been restarted since an upgrade has no trials
+            return send(
+                SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=CONFIRM_TIMEOUT_S)
+            )
+        show_message(
+            _("The running agent is an older version and cannot undo a change automatically. Restart it."), "warn"
+        )
+    return send(SaveSettings(settings=wanted, base_revision=current["revision"]))
 
 
-def _needs_trial(held: Json, wanted: Json) -> bool:
-    return can_lock_out(from_dict(held["settings"]), from_dict(wanted))
+def show_saved(result: SaveResult, paired: bool) -> None:
+    """Flash the result of saving settings.
+
+    :param paired: this gateway has a peer.
+    """
+    if not paired:
+        show_message(_("Saved as revision %(n)s.", n=result["revision"]))
+    elif result["delivered"]:
+        show_message(_("Saved as revision %(n)s and in force on both gateways.", n=result["revision"]))
+    else:
+        show_message(
+            _(
+                "Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
+                "automatically when it is back.",
+                n=result["revision"],
+            ),
+            "warn",
+        )
+    if result["unprobed"]:
+        show_message(describe_unprobed(result["unprobed"]), "warn")
 
 
-def trial_arguments(held: Json) -> Json:
-    """Return the arguments that save on trial. An agent that has not been restarted since an upgrade has no trials."""
-    if "unconfirmed" in held:
-        return {"confirm_within_s": WITHIN_S}
-    show_message(_("The running agent is an older version and cannot undo a change automatically. Restart it."), "warn")
-    return {}
+def _needs_trial(current: FormedSettings, wanted: SettingsJson) -> bool:
+    return can_lock_out(from_dict(current["settings"]), from_dict(wanted))
 
 
-def changes(held: Json, wanted: Json) -> Json:
-    """Return what ``parts/revision_changes.html`` shows about settings that are not saved yet."""
+def preview_changes(current: FormedSettings, wanted: SettingsJson) -> Changes:
+    """Return what saving the settings would change."""
     after = to_dict(from_dict(wanted))
-    before = differences.as_they_are(held["settings"], after, {held["node_id"]: ports()})
-    moves = linked(differences.moves(before, after, first=_own_address()))
-    within_s = WITHIN_S if _needs_trial(held, wanted) else None
+    before = differences.as_they_are(current["settings"], after, {current["node_id"]: ports()})
+    moves = link_moves(differences.moves(before, after, first=_own_address()))
+    within_s = CONFIRM_TIMEOUT_S if _needs_trial(current, wanted) else None
     return {**differences.summary(before, after), "moves": moves, "within_s": within_s}
 
 
-def linked(moves: dict[str, str]) -> list[AddressChange]:
+def link_moves(moves: dict[str, str]) -> list[AddressChange]:
     """Return moves with their links. If the request's own address goes, only that move is returned."""
     own = _own_address()
-    found = [AddressChange(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
-    return [move for move in found if move.yours] or found[:2]
+    changed = [AddressChange(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
+    return [move for move in changed if move.yours] or changed[:2]
 
 
-def banner(status: Json | None) -> Json:
-    """Return what ``parts/revision_trial.html`` shows.
+def banner(status: Status | None) -> Banner:
+    """Return the banner about settings on trial.
 
     :param status: the page's, if it has one.
     """
-    with suppress(ClusterError):  # the page has its own way to say that
-        status = status or call("status")
-    cluster = (status or {}).get("cluster") or {}
-    waiting = cluster.get("unconfirmed")
+    with suppress(ClusterError):  # the page reports that itself
+        status = status or send(GetStatus())
+    cluster = status["cluster"] if status else None
+    waiting = cluster.get("unconfirmed") if cluster else None
     return {
         "waiting": waiting,
-        "reverted": cluster.get("reverted"),
+        "reverted": cluster.get("reverted") if cluster else None,
         "form": ActionForm(formdata=None) if waiting else None,
-        "back": next((move for move in linked(waiting["moves_back"]) if move.yours), None) if waiting else None,
+        "back": next((move for move in link_moves(waiting["moves_back"]) if move.yours), None) if waiting else None,
     }
 
 

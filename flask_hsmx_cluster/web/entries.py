@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from flask import Blueprint, redirect, url_for
 from wtforms import Field
 
+from ..core.settings.json_form import (
+    SettingsJson,
+)
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..sentence import joined
 from ..settings import model, review, rules
-from ..settings.fields import NamedEntries
+from ..settings.api import GetSettings, SaveResult
+from ..settings.client import FormedSettings, if_formed
+from ..settings.forms import RevisionForm
 from ..translate import gettext as _
-from ..values import Json
 from .access import needs
-from .forms import RevisionForm
-from .page import Answer, call, demand, http_status, page, ports, say_saved, show_message
+from .page import Answer, demand, http_status, page, ports, send, show_message
 
 
 class EntryForm(RevisionForm):
@@ -28,36 +31,34 @@ class EntryForm(RevisionForm):
     #: Name of the entry being changed; empty when adding.
     entry = ""
     #: The entry's keys, with the values of the fields that the form lacks or the request omits.
-    defaults: Json = {}
+    defaults: Mapping[str, object] = {}
 
-    def row(self) -> Json:
-        """Return the input as an entry of the settings."""
-        typed = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
-        return {**self.defaults, **typed, "name": self.entry or self.name.data}
+    def entered_values(self) -> dict[str, object]:
+        """Return the input by the entry's keys."""
+        entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
+        return {**self.defaults, **entered, "name": self.entry or self.name.data}
 
     def _field(self, path: list[str]) -> Field | None:
         return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
 
 
-class EntryPage(ABC):
-    """The views of such a page. An instance serves one request.
+Form = TypeVar("Form", bound=EntryForm)
 
-    :param held: the agent's reply to ``settings``.
-    """
+
+class EntryPage(ABC, Generic[Form]):
+    """The views of such a page. An instance serves one request."""
 
     #: Endpoint and template of the list.
     endpoint: str
     edit_template: str
     #: Form classes by kind.
-    forms: Mapping[str, type[EntryForm]]
-    #: A page without it overrides :meth:`find`, :meth:`changed` and :meth:`remove`.
-    entries: NamedEntries
+    forms: Mapping[str, type[Form]]
 
-    def __init__(self, held: Json) -> None:
-        self.settings = held["settings"]
-        self.revision = held["revision"]
-        self.node_id = held["node_id"]
-        self.held = held
+    def __init__(self, current: FormedSettings) -> None:
+        self.settings = current["settings"]
+        self.revision = current["revision"]
+        self.node_id = current["node_id"]
+        self.current = current
 
     @classmethod
     def register(cls, blueprint: Blueprint, **routes: tuple[str, str]) -> None:
@@ -70,24 +71,25 @@ class EntryPage(ABC):
     def _view(cls, action: str, endpoint: str) -> Callable[..., Any]:
         @needs("view" if action == "index" else "administer")
         def view(**arguments: str) -> Any:
-            held = call("settings")
-            if not held["formed"]:
+            current = if_formed(send(GetSettings()))
+            if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
-            return getattr(cls(held), action)(**arguments)
+            return getattr(cls(current), action)(**arguments)
 
         view.__name__ = view.__qualname__ = endpoint  # the host's extensions distinguish views by name
         return view
 
-    def index(self, sent: EntryForm | None = None, code: int = 200, **context: Any) -> Answer:
-        """Show the list and a form for each kind. The form that was ``sent`` is open and keeps its input."""
+    def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> Answer:
+        """Show the list and a form for each kind. The form that was ``submitted`` is open and keeps its input."""
         forms = {
-            kind: sent if sent and sent.kind == kind else make(**self.initial()) for kind, make in self.forms.items()
+            kind: submitted if submitted and submitted.kind == kind else form_class(**self.initial())
+            for kind, form_class in self.forms.items()
         }
-        return self._render(self.endpoint, **self.list_context(forms, sent) | context), code
+        return self._render(self.endpoint, **{**self.list_context(forms, submitted), **context}), code
 
     def add(self, kind: str = "") -> Answer:
         form = self.forms[kind]()
-        return self.index(form, code) if (code := self._save(form)) else self.to_list()
+        return self.index(form, code) if (code := self._save(form)) else self.redirect_to_list()
 
     def edit(self, name: str, kind: str = "") -> Answer:
         kind, data = self.find(name, kind)
@@ -99,70 +101,70 @@ class EntryPage(ABC):
         form.entry = name
         if code := self._save(form):
             return self._render(self.edit_template, **self.edit_context(form, name)), code
-        return self.to_list()
-
-    def remove(self, name: str) -> Answer:
-        return self.save_removal(lambda: self.entries.removed(self.settings, name))
+        return self.redirect_to_list()
 
     @abstractmethod
-    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json: ...
+    def remove(self, name: str) -> Answer: ...
 
-    def edit_context(self, form: EntryForm, name: str) -> Json:
+    @abstractmethod
+    def list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
+
+    def edit_context(self, form: Form, name: str) -> dict[str, object]:
         return {"form": form, "name": name}
 
-    def find(self, name: str, kind: str) -> tuple[str, Json]:
+    @abstractmethod
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
         """Return an entry's kind and form data, or raise :class:`RequestRefused`."""
-        return kind, self.entries.named(self.settings, name)
 
-    def changed(self, form: EntryForm) -> Json:
+    @abstractmethod
+    def apply_form(self, form: Form) -> SettingsJson:
         """Return the settings with a valid form's input, or raise :class:`ChecksFailed`."""
-        return self.entries.saved(self.settings, form.row(), new=not form.entry)
 
-    def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
+    def check(self, form: Form, wanted: SettingsJson) -> list[Finding]:
         """Return the findings that the form shows."""
         return rules.check(model.from_dict(wanted), {self.node_id: ports()})
 
-    def initial(self, **data: Any) -> Json:
+    def initial(self, **data: object) -> dict[str, object]:
         """Return the arguments of a form that ignores the request."""
         return {"formdata": None, "data": {**data, "base_revision": str(self.revision)}}
 
-    def validated(self, form: EntryForm) -> Json | None:
+    def validate_form(self, form: Form) -> SettingsJson | None:
         """Return the settings with a form's input, or None if it is invalid. Findings are attached to the form."""
         try:
-            wanted = self.changed(form) if form.validate_on_submit() else None
+            wanted = self.apply_form(form) if form.validate_on_submit() else None
             return None if wanted is None or form.attach(self.check(form, wanted)) else wanted
         except ChecksFailed as error:
             form.attach(error.findings)
             return None
 
-    def save_removal(self, change: Callable[[], Json]) -> Answer:
+    def save_removal(self, change: Callable[[], SettingsJson]) -> Answer:
         """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
         demand(form := RevisionForm())
         if form.base_revision.data != str(self.revision):
-            raise RequestRefused(_outdated().text, _outdated().remedy)
-        say_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
-        return self.to_list()
+            raise RequestRefused(_outdated_finding().text, _outdated_finding().remedy)
+        review.show_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
+        return self.redirect_to_list()
 
     @classmethod
-    def to_list(cls) -> Answer:
+    def redirect_to_list(cls) -> Answer:
         return redirect(url_for(f".{cls.endpoint}"), 303)
 
-    def _propose(self, wanted: Json) -> Json:
-        return review.propose(self.held, wanted, url_for(f".{self.endpoint}"))
+    def _propose(self, wanted: SettingsJson) -> SaveResult:
+        return review.propose(self.current, wanted, url_for(f".{self.endpoint}"))
 
-    def _render(self, template: str, **context: Any) -> str:
-        return page(template, held=self.held, action=RevisionForm(**self.initial()), **context)
+    def _render(self, template: str, **context: object) -> str:
+        return page(template, held=self.current, action=RevisionForm(**self.initial()), **context)
 
-    def _save(self, form: EntryForm) -> int | None:
+    def _save(self, form: Form) -> int | None:
         """Save a form. If that fails, attach the reasons and return the HTTP status."""
         if form.base_revision.data != str(self.revision):
             form.base_revision.data = str(self.revision)
-            form.attach([_outdated()])
+            form.attach([_outdated_finding()])
             return 409
         try:
-            if (wanted := self.validated(form)) is None:
+            if (wanted := self.validate_form(form)) is None:
                 return 422
-            answer = self._propose(wanted)
+            result = self._propose(wanted)
         except AgentUnavailable:
             raise
         except ChecksFailed as error:
@@ -174,9 +176,9 @@ class EntryPage(ABC):
         for warnings in form.findings.values():
             for warning in warnings:
                 show_message(_(joined([warning.text, warning.remedy])), "warn")
-        say_saved(answer, len(wanted["nodes"]) > 1)
+        review.show_saved(result, len(wanted["nodes"]) > 1)
         return None
 
 
-def _outdated() -> Finding:
+def _outdated_finding() -> Finding:
     return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

@@ -6,7 +6,7 @@ from flask import Flask
 from flask.testing import FlaskClient
 from werkzeug.datastructures import MultiDict
 
-from flask_hsmx_cluster.web.forms import SettingsForm
+from flask_hsmx_cluster.settings.forms import SettingsForm
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent

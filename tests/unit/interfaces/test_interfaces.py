@@ -522,12 +522,11 @@ def test_outside_of_a_cluster_the_statement_says_so(world: World, how: str) -> N
     """The firmware may set what it states at each boot: on a copy it would be the other machine's."""
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     before = both(world)
-    service = world.b.service
     if how == "a copied disk":
-        service._cluster.foreign = True
+        world.b.agent.cluster.foreign = True
     else:
         world.b.store.forget_cluster()
-    assert service.periodic_jobs()["own addresses"][1]() == "not in a cluster"
+    assert world.b.jobs()["own addresses"][1]() == "not in a cluster"
     assert json.loads(Path(world.b.config.state_dir, FILE).read_text())["in_cluster"] is False
     assert both(world) == before
 

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.errors import Finding, NetworkError
 from flask_hsmx_cluster.networks.config import MAX_NETWORKS
 from flask_hsmx_cluster.peer.http_client import PeerRoute
+from flask_hsmx_cluster.peer.rpc import routes_between
 from flask_hsmx_cluster.preflight import address_conflicts, checks
 from flask_hsmx_cluster.preflight.checks import EchoWindow, Facts, Report
 from flask_hsmx_cluster.preflight.cloned_image import check_image, digest
@@ -158,7 +159,7 @@ def test_port_names_differ() -> None:
 
 
 def test_routes_in_order() -> None:
-    routes = checks.routes_between(SETTINGS, B, A)
+    routes = routes_between(SETTINGS, B, A)
     assert list(routes.items()) == [
         ("sync", PeerRoute("10.9.0.2", "10.9.0.1")),
         ("backup", PeerRoute("10.8.0.2", "10.8.0.1")),

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.linux.injection import CannotInject
 from flask_hsmx_cluster.networks.config import Network
@@ -238,8 +239,8 @@ def test_a_peer_without_an_uplink_is_not_better(pair):
 
 
 def test_an_older_peer_leaves_the_proof_true_and_the_role_in_place(pair):
-    def refuse(_sender, _arguments):
-        raise RequestRefused(NOT_UNDERSTOOD)
+    def refuse(_request):
+        raise UnknownRequest(NOT_UNDERSTOOD)
 
     pair.a.send = pair.b.send = refuse
     pair.run()

@@ -1,0 +1,34 @@
+"""Reports the own addresses of both gateways, for the REST API and the command line."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ..core.health.ports import PortJson
+from ..errors import ClusterError
+from ..settings.client import FormedSettings, peer_id_of
+from ..values import write
+from . import edit
+from .api import InterfaceReport
+
+
+def build_report(
+    current: FormedSettings,
+    ports: Sequence[PortJson],
+    peer_ports: Sequence[PortJson] | None,
+    error: ClusterError | None = None,
+) -> InterfaceReport:
+    """Return the configured addresses, the current ones, and those that fetching would fill in.
+
+    :param error: why the other gateway's ports are not known.
+    """
+    settings = current["settings"]
+    rows = edit.rows(settings, current["node_id"], ports)
+    peer = edit.fetched(settings, peer_id_of(current), [row.port for row in rows], peer_ports or [])
+    return {
+        "interfaces": write(rows),
+        "read_back": write(edit.read_back(settings, current["node_id"], ports, peer_ports)),
+        "fetched": write(peer.found),
+        "unmatched": list(peer.unmatched) if peer_ports is not None else [],
+        "unanswered": write(error.as_dict()) if error else None,
+    }

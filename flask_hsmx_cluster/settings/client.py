@@ -1,0 +1,44 @@
+"""What pages and commands share when they ask the agent about the settings."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from ..core.rpc.request import ControlRequest, Reply
+from ..core.settings.json_form import SettingsJson
+from ..errors import RequestRefused
+from ..sentence import Sentence
+from .api import CurrentRevision, CurrentSettings
+
+
+class Send(Protocol):
+    """Sends a request to this gateway's agent."""
+
+    def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
+
+
+class FormedSettings(CurrentRevision):
+    """The current settings of a gateway that is in a cluster."""
+
+    settings: SettingsJson
+
+
+def if_formed(current: CurrentSettings) -> FormedSettings | None:
+    """Return the current settings, or None if the gateway is not in a cluster."""
+    settings = current["settings"]
+    return {**current, "settings": settings} if current["formed"] and settings else None
+
+
+def require_formed(current: CurrentSettings) -> FormedSettings:
+    """Return the current settings.
+
+    :raises RequestRefused: the gateway is not in a cluster.
+    """
+    if formed := if_formed(current):
+        return formed
+    raise RequestRefused(Sentence("This gateway is not in a cluster."), Sentence("Create a cluster, or join one."))
+
+
+def peer_id_of(current: FormedSettings) -> str:
+    """Return the node id of the other gateway; empty if there is none."""
+    return next((node["node_id"] for node in current["settings"]["nodes"] if node["node_id"] != current["node_id"]), "")

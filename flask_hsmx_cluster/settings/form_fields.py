@@ -1,0 +1,90 @@
+"""The form fields for numbers, times and network ports."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wtforms import Field, Form, IntegerField
+from wtforms.validators import StopValidation, ValidationError
+from wtforms.widgets import TextInput
+
+from ..core.health.ports import PortJson
+from ..translate import gettext as _
+from ..web.form_fields import ChoiceField, Ports
+from . import model as settings
+from . import parsing
+
+
+def port_label(port: PortJson) -> str:
+    """Return a port's label: name, addresses, and whether it lacks a carrier."""
+    own = ", ".join(port["addresses"]) or _("no address")
+    return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no carrier"))
+
+
+def check_stale_wait(text: str) -> None:
+    """Accept any time in range, not only the choices: the command line may have set another."""
+    low, _default, high = settings.STALE_WAIT_S
+    value = parsing.stale_wait(text)
+    if value is not None and not low <= value <= high:
+        raise ValueError(_("Enter a whole number from %(low)s to %(high)s.", low=low, high=high))
+
+
+class InRange:
+    """Checks a whole number."""
+
+    def __init__(self, low: int, high: int) -> None:
+        self.low = low
+        self.high = high
+        self.field_flags = {"required": True, "min": low, "max": high}
+
+    def __call__(self, form: Form, field: Field) -> None:
+        if field.data is None or not self.low <= field.data <= self.high:
+            if not isinstance(field, TimeField):
+                field.errors = []  # WTForms' own message adds nothing
+            raise StopValidation(_("Enter a whole number from %(low)s to %(high)s.", low=self.low, high=self.high))
+
+
+class TimeField(IntegerField):
+    """A whole number of a unit, which may be typed with any unit."""
+
+    widget = TextInput()  # browsers refuse letters in a number input
+
+    def __init__(self, unit: str, **options: Any) -> None:
+        super().__init__(**options)
+        self.unit = unit
+
+    def process_formdata(self, valuelist: list[str]) -> None:
+        if valuelist:
+            self.data = None  # not the default, if it cannot be read
+            self.data = parsing.parse_time(valuelist[0], self.unit)
+
+
+def number(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
+    low, default, high = bounds
+    options = {"default": default, "validators": [InRange(low, high)]}
+    return TimeField(unit, **options) if unit else IntegerField(**options)
+
+
+class PortField(ChoiceField):
+    """A choice of network ports."""
+
+    _known: set[str] | None = None
+
+    def offer(self, ports: Ports) -> None:
+        """Offer ports, and refuse any other."""
+        self._known = {port["name"] for port in ports}
+        self._choose_from([(port["name"], port_label(port)) for port in ports], _("%(port)s (not found)"))
+
+    def suggest(self, ports: Ports) -> None:
+        """Suggest port names, but accept any: the peer may have other ports."""
+        self._known = None
+        self._choose_from([(port["name"], port["name"]) for port in ports], "%(port)s")
+
+    def _choose_from(self, offered: list[tuple[str, str]], unknown: str) -> None:
+        if self.data and self.data not in dict(offered):
+            offered.append((self.data, unknown % {"port": self.data}))
+        self.choices = [("", _("Choose an interface")), *offered]
+
+    def pre_validate(self, form: Form) -> None:
+        if self.data and self._known is not None and self.data not in self._known:
+            raise ValidationError(_("This gateway has no interface %(port)s.", port=self.data))

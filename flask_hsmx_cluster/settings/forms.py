@@ -1,0 +1,328 @@
+"""The form of the settings page, and the base of all forms that change the settings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
+from wtforms.validators import Optional
+
+from ..core.settings.json_form import (
+    AdvancedJson,
+    LinkEndJson,
+    LinkJson,
+    NodeJson,
+    SettingsJson,
+    VirtualIPJson,
+)
+from ..interfaces import config as interfaces_config
+from ..interfaces import edit as interfaces_edit
+from ..sentence import Sentence
+from ..translate import gettext as _
+from ..web.form_fields import ChoiceField, Ports, clean, parsed_by, trimmed
+from ..web.forms import ClusterForm
+from . import fields, parsing
+from . import model as settings
+from .form_fields import PortField, check_stale_wait, number
+
+LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
+_NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
+#: Characters of an address list that are shown again: enough for all addresses of a port.
+MAX_ADDRESSES_LENGTH = 1024
+
+
+class EndForm(Form):
+    """A port and an address there: both or neither."""
+
+    port = PortField()
+    address = StringField(filters=[clean], validators=[Optional(), parsed_by(fields.interface, "port")])
+
+    @property
+    def is_filled(self) -> bool:
+        return bool(self.port.data or self.address.data)
+
+    def validate(self, extra_validators: Any = None) -> bool:
+        valid = bool(super().validate(extra_validators))
+        if self.port.data and not self.address.data:
+            self.address.errors = [_("Enter the address on %(port)s.", port=self.port.data)]
+        elif self.address.data and not self.port.data:
+            self.port.errors = [_("Choose the interface of this address.")]
+        else:
+            return valid
+        return False
+
+    def require(self, message: str) -> bool:
+        """Return whether it is filled in. If not, show a message."""
+        if not self.is_filled:
+            self.address.errors = [message]
+        return self.is_filled
+
+    def field_at(self, path: Sequence[str]) -> Field:
+        """Return the field that the rest of a finding's path names."""
+        return self[path[0] if path and path[0] in self else "address"]
+
+    def end(self) -> LinkEndJson:
+        """Return the input as a link's end in the settings."""
+        return {"port": self.port.data, "address": str(fields.interface(self.address.data, self.port.data))}
+
+
+class VirtualIPForm(EndForm):
+    """A virtual IP and its port."""
+
+    off_subnet = BooleanField()
+    virtual_mac = BooleanField()
+
+    def virtual_ip(self) -> VirtualIPJson:
+        return {**self.end(), "off_subnet": self.off_subnet.data, "virtual_mac": self.virtual_mac.data}
+
+
+class LinkForm(Form):
+    """A link's two ends: this gateway's and the peer's."""
+
+    mine = FormField(EndForm)
+    other = FormField(EndForm)
+
+
+class InterfaceForm(Form):
+    """The own addresses of both gateways on one port."""
+
+    port = HiddenField(filters=[clean])
+    mine = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
+    other = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
+    apart = BooleanField()
+
+    def row(self) -> interfaces_edit.Row:
+        """Return the input of a valid form."""
+        mine, other = (tuple(interfaces_edit.addresses(field.data)) for field in (self.mine, self.other))
+        return interfaces_edit.Row(self.port.data, mine, other, self.apart.data, False)
+
+
+class _TolerantFieldList(FieldList):
+    """A field list that ignores malformed field names."""
+
+    def _extract_indices(self, prefix: str, formdata: Iterable[str]) -> Iterator[int]:
+        pattern = re.compile(re.escape(prefix) + r"-([0-9]{1,4})-")
+        for name in formdata:
+            if match := pattern.match(name):
+                yield int(match[1])
+
+
+class RevisionForm(ClusterForm):
+    """A form that changes the settings and carries its base revision. Used directly, it is a single button."""
+
+    base_revision = HiddenField(default="0")
+
+
+class SettingsForm(RevisionForm):
+    """*Network / Cluster settings*: this gateway's column and, once it has joined, the peer's."""
+
+    #: The node whose column is the first one.
+    node = HiddenField(default="")
+    enabled = BooleanField(default=True)
+    vip0 = FormField(VirtualIPForm)
+    vip1 = FormField(VirtualIPForm)
+    sync = FormField(LinkForm)
+    backup = FormField(LinkForm)
+    service = FormField(LinkForm)
+    interfaces = _TolerantFieldList(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
+    heartbeat_ms = number(settings.HEARTBEAT_MS, "ms")
+    ping_pongs = number(settings.PING_PONGS)
+    lease_s = number(settings.LEASE_S, "s")
+    boot_hold_s = number(settings.BOOT_HOLD_S, "s")
+    announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
+    stale_wait = ChoiceField(
+        default=str(settings.STALE_WAIT_S[1]),
+        validators=[parsed_by(check_stale_wait)],
+        choices=[
+            ("0", Sentence("none: serve at once")),
+            ("60", "1 min"),
+            ("300", "5 min"),
+            ("900", "15 min"),
+            ("3600", "1 h"),
+            ("never", Sentence("until an operator takes over")),
+        ],
+    )
+    preferred = ChoiceField(choices=[("", Sentence("none"))])
+    preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
+    references = TextAreaField(validators=[parsed_by(fields.references)])
+
+    #: The node ids of this gateway and its peer; empty if absent.
+    own_id = ""
+    peer_id = ""
+
+    def offer(self, ports: Ports, peer_ports: Ports | None = None, *, own_id: str, peer_id: str = "") -> None:
+        """Set the choices of gateways and ports.
+
+        :param peer_ports: the other gateway's, or None if they are not known now.
+        """
+        self.own_id = own_id
+        self.peer_id = peer_id
+        if peer_id:
+            self.preferred.choices = [("", _("none")), (own_id, _("This gateway")), (peer_id, _("The other gateway"))]
+        for vip in (self.vip0, self.vip1):
+            vip.form.port.offer(ports)
+        for link in self._links():
+            link.mine.form.port.offer(ports)
+            if peer_ports is None:
+                link.other.form.port.suggest(ports)
+            else:
+                link.other.form.port.offer(peer_ports)
+
+    def swap_columns_for(self, node_id: str) -> bool:
+        """Swap the columns if the other gateway has rendered the page, and return whether it has.
+
+        That happens if a virtual IP moved between showing the page and saving it.
+        """
+        if self.node.data in ("", node_id):
+            return False
+        self.node.data = node_id
+        for link in self._links():
+            mine = link.mine.form
+            other = link.other.form
+            for name in ("port", "address"):
+                mine[name].data, other[name].data = other[name].data, mine[name].data
+        for row in self.interfaces:
+            row.form.mine.data, row.form.other.data = row.form.other.data, row.form.mine.data
+        return True
+
+    def validate(self, extra_validators: Any = None) -> bool:
+        valid = [bool(super().validate(extra_validators))]
+        valid.append(self.vip0.form.require(_("Enter the virtual IP.")))
+        valid.append(self.sync.mine.form.require(_("Enter this gateway's address on the sync link.")))
+        if self.peer_id:
+            valid.append(self.sync.other.form.require(_("Enter the other gateway's address on the sync link.")))
+            valid += [self._require_both_ends(link) for link in (self.backup, self.service)]
+        return all(valid)
+
+    def fill_other(self, ports: Ports, peer_ports: Ports) -> list[str]:
+        """Fill the other column from the other gateway's ports of the same names.
+
+        Return the ports of this column that the other gateway does not have, or whose address there is not
+        clear: nothing is guessed.
+        """
+        mine = [link.mine.form for link in self._links()]
+        proposals = match_ports(ports, peer_ports, {end.port.data: end.address.data for end in mine})
+        unmatched = []
+        for link in self._links():
+            name = link.mine.form.port.data
+            if name and proposals.get(name):
+                link.other.form.port.data = name
+                link.other.form.address.data = proposals[name]
+            elif name:
+                unmatched.append(name)
+        return unmatched
+
+    def to_settings(self, cluster_id: str, nodes: Sequence[NodeJson]) -> SettingsJson:
+        """Return the settings from a valid form."""
+        columns = [("mine", self.own_id), ("other", self.peer_id)][: 2 if self.peer_id else 1]
+        links: list[LinkJson] = []
+        for kind, link in zip(LINK_KINDS, self._links(), strict=True):
+            ends = {node: link[column].form.end() for column, node in columns if link[column].form.is_filled}
+            if ends:
+                links.append({"kind": kind, "ends": ends})
+        return {
+            "cluster_id": cluster_id,
+            "nodes": list(nodes),
+            "virtual_ips": [vip.form.virtual_ip() for vip in self._virtual_ips()],
+            "links": links,
+            "advanced": self._advanced(),
+        }
+
+    def _advanced(self) -> AdvancedJson:
+        advanced: AdvancedJson = {
+            "heartbeat_ms": self.heartbeat_ms.data,
+            "ping_pongs": self.ping_pongs.data,
+            "lease_s": self.lease_s.data,
+            "boot_hold_s": self.boot_hold_s.data,
+            "announce_refresh_s": self.announce_refresh_s.data,
+            "stale_wait_s": parsing.stale_wait(self.stale_wait.data),
+            "references": fields.references(self.references.data or ""),
+        }
+        if self.preferred.data:
+            advanced["preferred"] = self.preferred.data
+            advanced["preferred_delay_min"] = self.preferred_delay_min.data
+        return advanced
+
+    def _links(self) -> tuple[FormField, ...]:
+        return self.sync, self.backup, self.service
+
+    def _virtual_ips(self) -> list[FormField]:
+        return [vip for vip in (self.vip0, self.vip1) if vip.form.is_filled]
+
+    def _require_both_ends(self, link: FormField) -> bool:
+        """Require both ends of a link, or none."""
+        mine = link.mine.form
+        other = link.other.form
+        if mine.is_filled == other.is_filled:
+            return True
+        (other if mine.is_filled else mine).address.errors = [_("Enter both ends, or neither.")]
+        return False
+
+    def _field(self, path: list[str]) -> Field | None:
+        match path:
+            case ["virtual_ips", number, *rest] if number in ("0", "1"):
+                filled = [*self._virtual_ips(), self.vip0, self.vip1]
+                return filled[int(number)].form.field_at(rest)
+            case ["links", kind, *rest] if kind in LINK_KINDS:
+                column = "mine" if not rest or rest[0] in ("", "self", self.own_id) else "other"
+                return self[kind][column].form.field_at(rest[1:])
+            case ["interfaces", *port, node]:  # a port's name may contain dots
+                for row in self.interfaces:
+                    if row.form.port.data == ".".join(port):
+                        return row.form.mine if node in ("", self.own_id) else row.form.other
+            case ["advanced", "stale_wait_s"]:
+                return self.stale_wait
+            case ["advanced", name, *_rest] if name in (
+                *_NUMBER_FIELDS,
+                "references",
+                "preferred",
+                "preferred_delay_min",
+            ):
+                return self[name]
+        return None
+
+
+def form_data(current: SettingsJson, node_id: str, revision: int) -> dict[str, object]:
+    """Return settings as data of a :class:`SettingsForm`."""
+    data: dict[str, object] = {"base_revision": str(revision), "node": node_id, **current["advanced"]}
+    wait = current["advanced"].get("stale_wait_s", settings.STALE_WAIT_S[1])
+    data["stale_wait"] = "never" if wait is None else str(wait)
+    data["references"] = "\n".join(current["advanced"]["references"])
+    data |= {f"vip{number}": vip for number, vip in enumerate(current["virtual_ips"][:2])}
+    for link in current["links"]:
+        columns = {("mine" if node == node_id else "other"): end for node, end in link["ends"].items()}
+        data[link["kind"]] = columns
+    return data
+
+
+def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> dict[str, str | None]:
+    """Return, for each port of this gateway, the other gateway's address on its port of the same name.
+
+    The value is None if the peer lacks the port or an address there, or if the subnet does not single one out.
+
+    :param entered: this gateway's address in the form, by port; the default is the port's current addresses.
+    """
+    peer_addresses = {port["name"]: port["addresses"] for port in peer_ports}
+    matches: dict[str, str | None] = {}
+    for port in ports:
+        candidates = _usable_addresses(peer_addresses.get(port["name"], []))
+        own = _usable_addresses([entered.get(port["name"], "")]) or _usable_addresses(port["addresses"])
+        subnets = [fields.interface(address).network for address in own]
+        same_subnet = [item for item in candidates if fields.interface(item).network in subnets]
+        best = same_subnet or candidates
+        matches[port["name"]] = best[0] if len(best) == 1 else None
+    return matches
+
+
+def _usable_addresses(items: Sequence[str]) -> list[str]:
+    """Return the addresses that a settings field would take; a port may have others, such as link-local ones."""
+    usable = []
+    for item in items:
+        try:
+            fields.interface(item)
+        except ValueError:
+            continue
+        usable.append(item)
+    return usable

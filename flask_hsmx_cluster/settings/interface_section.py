@@ -1,0 +1,94 @@
+"""The section *Network interface* of the settings page."""
+
+from __future__ import annotations
+
+from ..core.settings.json_form import (
+    InterfaceJson,
+)
+from ..errors import ClusterError
+from ..interfaces import config, edit
+from ..translate import gettext as _
+from ..web.form_fields import Ports
+from ..web.page import send
+from .api import ListPeerPorts
+from .client import FormedSettings
+from .forms import SettingsForm
+
+
+def form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
+    """Return the section's part of the data of a :class:`SettingsForm`."""
+    return {
+        "interfaces": [
+            {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
+            for row in _all_rows(current, ports)[: config.MAX_INTERFACES]
+        ]
+    }
+
+
+def _all_rows(current: FormedSettings, ports: Ports) -> list[edit.Row]:
+    """Return all rows. If there are too many for the page, the configured ones come first: they always fit."""
+    rows = edit.rows(current["settings"], current["node_id"], ports)
+    return rows if len(rows) <= config.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
+
+
+def read_entries(form: SettingsForm, current: FormedSettings, ports: Ports) -> list[InterfaceJson]:
+    """Return the section's part of the settings from a valid form."""
+    rows = [row.form.row() for row in form.interfaces]
+    return edit.entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
+
+
+def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
+    """Fill the peer's empty fields with its current addresses. Return notes, each as kind and text."""
+    try:
+        peer_ports = send(ListPeerPorts())["ports"]
+    except ClusterError as error:
+        return [("warn", f"{_(error.message)} {_(error.remedy)}")]
+    names = [row.form.port.data for row in form.interfaces]
+    fetched = edit.fetched(current["settings"], form.peer_id, names, peer_ports)
+    filled = []
+    notes = []
+    for row in form.interfaces:
+        port = row.form.port.data
+        field = row.form.other
+        addresses = "\n".join(fetched.found.get(port, ()))
+        if addresses and not field.data:
+            field.data = addresses
+            field.render_kw = {"class": "hsmx-fetched"}
+            filled.append(port)
+        elif addresses and addresses.split() != field.data.replace(",", " ").split():
+            notes.append(
+                (
+                    "warn",
+                    _(
+                        "%(port)s: your input was kept. The other gateway has %(addresses)s.",
+                        port=port,
+                        addresses=", ".join(addresses.split()),
+                    ),
+                )
+            )
+        elif addresses:
+            notes.append(("ok", _("%(port)s: the other gateway has these addresses.", port=port)))
+    if filled:
+        notes.insert(0, ("ok", _("Filled in: %(ports)s. Nothing is saved yet.", ports=", ".join(filled))))
+    notes += [("warn", text) for text in fetched.unmatched]
+    return notes or [("warn", _("There is nothing to fill in."))]
+
+
+def template_context(current: FormedSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
+    """Return the section's template context.
+
+    :param compare: read the current addresses of both gateways.
+    """
+    settings = current["settings"]
+    node_id = current["node_id"]
+    section: dict[str, object] = {
+        "leased": edit.leased_ports(ports),
+        "crowded": edit.crowded_ports(ports),
+        "cables": edit.cables(settings, node_id),
+        "left_out": len(_all_rows(current, ports)[config.MAX_INTERFACES :]),
+    }
+    if compare:
+        peer_ports, error = edit.ask_peer_ports(send)
+        section["read_back"] = edit.read_back(settings, node_id, ports, peer_ports)
+        section["unanswered"] = error
+    return {"section": section}
