@@ -286,21 +286,21 @@ def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
                 not entry["enabled"] and Sentence("disabled"),
             ),
         )
-    for entry in settings.get("notify", []):
-        mail = entry["kind"] == "mail"
+    for target in settings.get("notify", []):
+        mail = target["kind"] == "mail"
         yield (
-            Sentence("Notification %(name)s", name=entry["name"]),
+            Sentence("Notification %(name)s", name=target["name"]),
             _join_texts(
-                shown_address(entry),
-                mail and entry["security"],
-                entry["user"] and Sentence("user %(name)s", name=entry["user"]),
-                entry["sender"] and Sentence("from %(address)s", address=entry["sender"]),
-                entry["recipients"] and Sentence("to %(addresses)s", addresses=", ".join(entry["recipients"])),
-                entry["fingerprint"] and Sentence("certificate %(fingerprint)s", fingerprint=entry["fingerprint"]),
-                Sentence("lowest severity: %(severity)s", severity=entry["least"]),
-                Sentence("at most every %(n)s min", n=entry["repeat_min"]),
-                entry["remind_h"] and Sentence("reminder every %(n)s h", n=entry["remind_h"]),
-                not entry["enabled"] and Sentence("disabled"),
+                shown_address(target),
+                mail and target["security"],
+                target["user"] and Sentence("user %(name)s", name=target["user"]),
+                target["sender"] and Sentence("from %(address)s", address=target["sender"]),
+                target["recipients"] and Sentence("to %(addresses)s", addresses=", ".join(target["recipients"])),
+                target["fingerprint"] and Sentence("certificate %(fingerprint)s", fingerprint=target["fingerprint"]),
+                Sentence("lowest severity: %(severity)s", severity=target["least"]),
+                Sentence("at most every %(n)s min", n=target["repeat_min"]),
+                target["remind_h"] and Sentence("reminder every %(n)s h", n=target["remind_h"]),
+                not target["enabled"] and Sentence("disabled"),
             ),
         )
 

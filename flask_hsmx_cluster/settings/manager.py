@@ -150,12 +150,14 @@ class SettingsManager(Manager):
         ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
         after = to_dict(settings)
         before = differences.as_they_are(to_dict(revision_state.applied.settings), after, ports)
+        summary = differences.summary(before, after)
         return {
             "revision": base_revision,
             "delivered": not self._sync.pending(revision_state),
             "unprobed": 0,
             "dry_run": True,
-            **differences.summary(before, after),
+            "differences": summary["differences"],
+            "more_differences": summary["more_differences"],
             "moves": differences.moves(before, after),
             "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
         }
