@@ -51,9 +51,9 @@ def leftovers(name: str, directory: Path) -> list[str]:
 
 
 def has_carrier(gateway: Gateway, port: str) -> bool:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
-    assert "UP" in found["flags"], "pulling a cable sets no port administratively down"
-    return "LOWER_UP" in found["flags"]
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
+    assert "UP" in link["flags"], "pulling a cable sets no port administratively down"
+    return "LOWER_UP" in link["flags"]
 
 
 def reaches(lab: Lab, address: str, within_s: float = TIMEOUT_S) -> bool:
@@ -80,20 +80,20 @@ def packets(namespace: Namespace, port: str, direction: str) -> int:
 
 
 def mac_of(gateway: Gateway) -> str:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
-    return str(found["address"])
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
+    return str(link["address"])
 
 
 # What it is made of
 
 
-def test_it_leaves_nothing() -> None:
+def test_a_closed_lab_leaves_no_namespace_or_process() -> None:
     with Lab() as lab:
         assert len(leftovers(lab.name, lab.directory.parent)) == 6
     assert leftovers(lab.name, lab.directory.parent) == []
 
 
-def test_an_exception_leaves_nothing_either() -> None:
+def test_a_lab_cleans_up_after_an_exception() -> None:
     with pytest.raises(RuntimeError, match="in the middle"), Lab() as lab:
         sleeper = lab.a.namespace.popen("sleep", "600")
         raise RuntimeError("in the middle")
@@ -102,7 +102,7 @@ def test_an_exception_leaves_nothing_either() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
-def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
+def test_a_lab_cleans_up_after_a_signal(number: signal.Signals) -> None:
     owner = subprocess.Popen(
         [sys.executable, "-c", LAB_OWNER], cwd=REPOSITORY, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     )
@@ -117,7 +117,7 @@ def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
     assert leftovers(name, directory) == []
 
 
-def test_labs_live_side_by_side(lab: Lab) -> None:
+def test_two_labs_run_at_the_same_time(lab: Lab) -> None:
     with Lab() as other:
         assert reaches(other, "10.0.0.1")
         other.faults.power_off(other.a)
@@ -127,7 +127,7 @@ def test_labs_live_side_by_side(lab: Lab) -> None:
 @pytest.mark.parametrize(
     "address", ["10.0.0.1", "10.0.0.2", "10.0.0.254", "fd00:0:0:1::1", "fd00:0:0:1::2", "fd00:0:0:1::254"]
 )
-def test_the_client_reaches_everybody(lab: Lab, address: str) -> None:
+def test_the_client_reaches_both_gateways(lab: Lab, address: str) -> None:
     assert reaches(lab, address)
 
 
@@ -139,14 +139,14 @@ def test_the_gateways_reach_each_other_over_both_cables(lab: Lab, address: str) 
 
 def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(lab: Lab) -> None:
     show = "grep -E '^(Uid|Cap)' /proc/self/status; cat /proc/sys/kernel/random/boot_id"
-    seen = []
+    samples = []
     for gateway in lab.gateways:
         command = gateway._command(AGENT_UID, AGENT_CAPABILITIES, "sh", "-c", show)
         *status, boot_id = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
         assert status[0].split() == ["Uid:", *[str(AGENT_UID)] * 4]
         assert {line.split()[1] for line in status[1:]} == {f"{(1 << 12) | (1 << 13):016x}"}
-        seen.append(boot_id)
-    assert len({*seen, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
+        samples.append(boot_id)
+    assert len({*samples, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
 
 
 def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab: Lab) -> None:
