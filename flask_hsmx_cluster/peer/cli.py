@@ -197,11 +197,11 @@ def leave(force: bool, yes: bool) -> Output:
     """
     status = send(GetStatus())
     if not yes and may_prompt() and status["cluster"] is not None:
-        for line in text.leave_plan(status):
+        for line in text.plan_leave(status):
             echo(f"- {line}")
         click.confirm("Leave the cluster?", abort=True)
     reply = send(api.LeaveCluster(force=force))
-    return Output(reply, text.describe_leaving(status, reply["peer_informed"]))
+    return Output(reply, text.describe_departure(status, reply["peer_informed"]))
 
 
 @command(Section.MEMBERSHIP, order=50)
@@ -213,7 +213,7 @@ def replace(yes: bool) -> Output:
     """
     status = send(GetStatus())
     if not yes and may_prompt() and status["peer"] is not None:
-        for line in text.replace_plan(status):
+        for line in text.plan_replace(status):
             echo(f"- {line}")
         click.confirm(f"Replace {status['peer']['name']}?", abort=True)
     return Output(send(api.ReplacePeer()), _print_replaced)

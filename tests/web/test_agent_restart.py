@@ -11,6 +11,7 @@ from click.testing import Result
 from flask import Flask
 
 from flask_hsmx_cluster.cli import agent as cli
+from flask_hsmx_cluster.core.node.api import RestartAgent
 from flask_hsmx_cluster.errors import AgentUnavailable
 from flask_hsmx_cluster.startup.loader import JOB, LOADING, RESTARTING
 from flask_hsmx_cluster.values import Json
@@ -27,30 +28,30 @@ def without_app(result: str, took_ms: float | None = 1) -> Json:
 
 @dataclass
 class Restart:
-    """The command, with a clock on which each look takes a second."""
+    """The command, with a clock on which each poll takes a second."""
 
     app: Flask
     monkeypatch: pytest.MonkeyPatch
-    looks: int = 0
+    polls: int = 0
 
     def monotonic(self) -> float:
-        return self.looks
+        return self.polls
 
     def sleep(self, _seconds: float) -> None:
-        self.looks += 1
+        self.polls += 1
 
     def run(self, *statuses: Json | None) -> Result:
-        """Answer the looks in turn, and then repeat the last answer. None means that no agent runs."""
+        """Answer the polls in turn, and then repeat the last answer. None means that no agent runs."""
         answers = itertools.chain(statuses, itertools.repeat(statuses[-1]))
 
-        def call(verb: str, **_arguments: Any) -> Json:
-            if verb == "restart":
+        def send(request: object) -> Json:
+            if isinstance(request, RestartAgent):
                 return {"within_s": 15}
             if (status := next(answers)) is None:
                 raise AgentUnavailable("The agent is not running.")
             return status
 
-        self.monkeypatch.setattr(cli, "call", call)
+        self.monkeypatch.setattr(cli, "send", send)
         self.monkeypatch.setattr(cli, "time", self)
         return run(self.app, "agent", "restart")
 
@@ -73,7 +74,7 @@ def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> Restart:
 def test_the_command_ends_when_no_further_restart_is_due(restart: Restart, statuses: list[Json | None]) -> None:
     result = restart.run(*statuses)
     assert result.exit_code == 0, result.output
-    assert restart.looks == len(statuses)
+    assert restart.polls == len(statuses)
     assert "still loading" not in result.output
 
 
@@ -81,7 +82,7 @@ def test_the_command_stops_waiting_for_an_app_that_hangs(restart: Restart) -> No
     result = restart.run(without_app(LOADING))
     assert result.exit_code == 0
     assert "still loading" in result.output
-    assert restart.looks == 16
+    assert restart.polls == 16
 
 
 @pytest.mark.parametrize("before", [FORMER, without_app(RESTARTING)], ids=["first restart", "second restart"])

@@ -209,6 +209,7 @@ def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_pa
         "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
         "host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
     )
+    command = [sys.executable, "-c", code, "--app", str(tmp_path / "hanging.py"), "cluster", "status", "--json"]
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
     assert json.loads(result.stdout)["node"]["role"] == "active"
     assert "it takes more than" in result.stderr
