@@ -50,8 +50,8 @@ def _print_rules(output_format: str, report: FirewallReport) -> None:
         click.echo(report["nftables"] if output_format == "nft" else report["iptables"], nl=False)
         return
     for rule in report["rules"]:
-        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.use(rule)}")
-    echo(text.versions(report))
+        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.describe_use(rule)}")
+    echo(text.describe_firmware(report))
 
 
 @subcommand(firewall)
@@ -69,7 +69,7 @@ def _check(peers: tuple[str, ...]) -> Output:
 def _print_findings(report: FirewallReport) -> None:
     for finding in report["findings"]:
         print_finding(finding)
-    for line in filter(None, (text.closing(report), text.table(report))):
+    for line in filter(None, (text.warn_if_open(report), text.describe_own_rules(report))):
         echo(line)
     if not report["findings"]:
         echo("No rule allows more than single addresses.")

@@ -65,7 +65,7 @@ def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
 
     def print_event(_sender: object, **event: object) -> None:
-        echo(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
+        echo(f"{event['at']} {text.describe_event_kind(str(event['kind']))}: {event['text']}")
 
     with event_recorded.connected_to(print_event):
         while True:
@@ -93,16 +93,18 @@ def history(span: str, limit: int, before: int | None) -> Output:
 
 def _print_history(span: str, history: api.History) -> None:
     for lane in history["lanes"]:
-        echo(f"{lane['name']}: {'; '.join(text.totals(lane['periods']))}")
+        echo(f"{lane['name']}: {'; '.join(text.list_state_totals(lane['periods']))}")
     for gap in history.get("gaps", ()):
-        echo(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.gap_title(gap)}")
-        echo(f"    {text.gap_reason(gap)}")
-    echo(f"Incidents in the last {text.spans()[span].removeprefix('1 ')}: {history['total']}")
+        echo(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.describe_gap(gap)}")
+        echo(f"    {text.explain_gap(gap)}")
+    echo(f"Incidents in the last {text.list_spans()[span].removeprefix('1 ')}: {history['total']}")
     for incident in history["incidents"]:
-        outage = f" (outage {text.outage(incident)})" if incident["outage"] else ""
-        sign = text.incident_sign(incident)[1]
-        echo(f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {text.title(incident)}{outage}")
-        echo(f"    {text.reason(incident)}")
+        outage = f" (outage {text.format_outage(incident)})" if incident["outage"] else ""
+        sign = text.describe_incident_severity(incident)[1]
+        echo(
+            f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {text.describe_incident(incident)}{outage}"
+        )
+        echo(f"    {text.describe_reason(incident)}")
     if history["before"]:
         echo(f"Older ones: flask cluster history --span {span} --before {history['before']}")
     if history["problem"]:
@@ -122,17 +124,17 @@ def incident(link: str) -> Output:
 
 
 def _print_incident(incident: api.IncidentDetails) -> None:
-    echo(f"{text.title(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
-    echo(text.reason(incident))
+    echo(f"{text.describe_incident(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
+    echo(text.describe_reason(incident))
     if incident["outage"]:
-        echo(f"Outage: {text.outage(incident)}. {text.outage_method(incident)}")
+        echo(f"Outage: {text.format_outage(incident)}. {text.describe_outage_method(incident)}")
     for event in incident["events"]:
         by = f" (by {event['user']})" if event["user"] else ""
-        sign = text.sign(event["severity"])[1]
+        sign = text.describe_severity(event["severity"])[1]
         echo(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
         for line in event["evidence"]:
             echo(f"{'':15}- {line}")
-    for note in text.clock_notes(incident):
+    for note in text.list_clock_corrections(incident):
         echo(note)
     if incident["omitted"]:
         echo(f"Events that are not shown: {incident['omitted']}")
@@ -151,8 +153,8 @@ def graphs(span: str) -> Output:
 
 
 def _print_graphs(graphs: api.Graphs) -> None:
-    for name, (title, _hint) in text.metrics().items():
-        figures = text.summary(name, graphs["series"][name])
+    for name, (title, _hint) in text.list_metrics().items():
+        figures = text.summarize_metric(name, graphs["series"][name])
         echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
 
 

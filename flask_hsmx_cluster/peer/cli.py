@@ -170,10 +170,10 @@ def _print_joined(result: api.JoinResult) -> None:
 
 def _print_preview(preview: api.JoinPreview) -> bool:
     """Print both gateways' shared data on the error output. Return whether any is shared."""
-    amounts = text.amounts(preview)
+    amounts = text.compare_inventories(preview)
     if not amounts:
         return False
-    echo(text.consequence(preview), err=True)
+    echo(text.describe_join_consequence(preview), err=True)
     lines = [("", f"{preview['own']['name']} (replaced)", f"{preview['peer']['name']} (kept)"), *amounts]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for label, own, peer in lines:

@@ -43,8 +43,8 @@ def _print_overview(overview: api.RehearsalOverview) -> None:
     _print_window(overview["window"])
     for sheet in overview["sheets"]:
         echo(
-            f"{sheet['id']}  {format_time(sheet['began_at'])}  {text.result(sheet).text:9}  "
-            f"{text.longest_outage(sheet).text:>12}  {text.who(sheet)}"
+            f"{sheet['id']}  {format_time(sheet['began_at'])}  {text.describe_result(sheet).text:9}  "
+            f"{text.describe_longest_outage(sheet).text:>12}  {text.describe_initiator(sheet)}"
         )
 
 
@@ -63,7 +63,7 @@ def _begin(fail_back: bool | None, wait: bool) -> Output:
     sheet = send(api.BeginRehearsal() if fail_back is None else api.BeginRehearsal(fail_back=fail_back))
     printed_steps = set()
     while wait and sheet["result"] == "running":
-        for progress, line in text.steps(sheet):
+        for progress, line in text.describe_steps(sheet):
             if progress == "now" and not wants_json() and line.text not in printed_steps:
                 printed_steps.add(line.text)
                 echo(f"{line.sign} {line.text}")
@@ -122,13 +122,13 @@ def _dismiss() -> Output:
 def _print_dismissal(dismissal: api.Dismissal) -> None:
     echo("The alarm is dismissed.")
     if not dismissal["delivered"]:
-        echo(text.undelivered())
+        echo(text.describe_undelivered())
 
 
 def _print_window_change(change: api.WindowChange) -> None:
     _print_window(change["window"])
     if not change["delivered"]:
-        echo(text.undelivered())
+        echo(text.describe_undelivered())
 
 
 def _print_window(window: api.WindowStatus | None) -> None:
@@ -137,20 +137,22 @@ def _print_window(window: api.WindowStatus | None) -> None:
         return
     allowed_by = f" Allowed by {window['by']}." if window["by"] else ""
     next_time = f" Next: {format_time(window['opens_at'])}." if window["opens_at"] else ""
-    echo(f"{text.window(window)}{allowed_by}{next_time}")
+    echo(f"{text.describe_window(window)}{allowed_by}{next_time}")
 
 
 def _print_sheet(sheet: api.SheetJson) -> None:
-    echo(f"{text.headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
+    echo(f"{text.describe_headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
     echo(f"  When: {format_time(sheet['began_at'], 'seconds')}")
-    echo(f"  Who: {text.who(sheet)}")
-    lines = text.figures(sheet)
+    echo(f"  Who: {text.describe_initiator(sheet)}")
+    lines = text.list_results(sheet)
     lines += [
-        (f"To {failover['to']}, {outage['address']} on {outage['port']}", text.outage(outage))
+        (f"To {failover['to']}, {outage['address']} on {outage['port']}", text.describe_outage(outage))
         for failover in sheet["moves"]
         for outage in failover["outages"]
     ]
-    lines += [(f"{service['name']} on {service['gateway']}", text.service(service)) for service in sheet["services"]]
+    lines += [
+        (f"{service['name']} on {service['gateway']}", text.describe_service(service)) for service in sheet["services"]
+    ]
     for label, line in lines:
         echo(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
     if sheet["active"]:

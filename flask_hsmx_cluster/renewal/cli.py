@@ -45,17 +45,17 @@ def _end() -> Output:
 
 def _print_renewal(renewal: api.RenewalStatus) -> None:
     if renewal["kind"] is not None:
-        echo(f"{text.title(renewal['kind'])}. {text.headline(renewal)[1]}")
+        echo(f"{text.describe_kind(renewal['kind'])}. {text.describe_progress(renewal)[1]}")
         _print_progress(renewal)
     for column, gateway in enumerate(renewal["gateways"]):
         echo(f"{gateway['name']}:")
-        for line in text.lines(renewal):
+        for line in text.compare_gateways(renewal):
             cell = line.cells[column]
             echo(f"  {line.label}: {f'{cell.sign} ' if cell.sign else ''}{cell.text}")
 
 
 def _print_progress(renewal: api.RenewalStatus) -> None:
-    for step in text.steps(renewal):
+    for step in text.describe_steps(renewal):
         echo(f"  {step.sign} {step.title}")
         for line in filter(None, (step.text, step.note)):
             echo(f"      {line}")
@@ -63,5 +63,5 @@ def _print_progress(renewal: api.RenewalStatus) -> None:
             echo("      flask cluster failover")
     for finding in renewal["checks"]:
         echo(f"  {'✕' if finding['blocking'] else '!'} {finding['text']} {finding['remedy']}".rstrip())
-    if protocols := text.protocols(renewal):
+    if protocols := text.describe_protocols(renewal):
         echo(f"  {protocols}")

@@ -84,7 +84,7 @@ def take_over(by: str, yes: bool) -> Output:
     """
     status = send(GetStatus())
     if not yes and status["peer"] and text.may_take_over(status):
-        for line in text.take_over_plan(status):
+        for line in text.plan_takeover(status):
             echo(f"- {line}", err=wants_json())
         name = status["peer"]["name"]
         if click.prompt("Type the other gateway's name to take over anyway", err=wants_json()) != name:
@@ -125,7 +125,7 @@ def promise() -> Output:
     current = send(GetSettings())
     formed = current["formed"]
     site = guarantees.site_of(send(GetStatus()), current["settings"] if formed else None)
-    return Output(guarantees.as_dict(site, formed), lambda _reply: _print_guarantees(site, formed))
+    return Output(guarantees.guarantees_to_json(site, formed), lambda _reply: _print_guarantees(site, formed))
 
 
 def _print_guarantees(site: guarantees.Site, formed: bool) -> None:
@@ -133,9 +133,9 @@ def _print_guarantees(site: guarantees.Site, formed: bool) -> None:
     if not formed:
         echo("This gateway is not in a cluster. With the default settings:")
     echo(f"Guarantees with heartbeats every {timing.interval_s * 1000:.0f} ms and a lease of {timing.lease_s:.0f} s:")
-    for guarantee in guarantees.promises(site):
+    for guarantee in guarantees.list_guarantees(site):
         echo(f"{'!' if guarantee.endless else ' '} {guarantee.title}")
         echo(f"    longest outage: {guarantee.none}; longest split-brain: {guarantee.two}")
         echo(f"    {guarantee.why}")
-    for line in (*guarantees.limits(site), *guarantees.conditions(site)):
+    for line in (*guarantees.list_limits(site), *guarantees.list_conditions(site)):
         echo(f"- {line}")

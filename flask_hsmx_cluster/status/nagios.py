@@ -27,9 +27,9 @@ def evaluate(status: Status) -> tuple[Level, str]:
     causes = alarms.root_causes(status["alarms"])
     problems = [alarm["text"] for alarm in causes]
     if not readiness["ready"]:
-        problems.insert(0, " ".join(["A failover would not work now.", *status_text.obstacles(status)]))
+        problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))
     if not problems:
-        return Level.OK, f"{status_text.headline(status)}. A failover would work now."
+        return Level.OK, f"{status_text.describe_headline(status)}. A failover would work now."
     # Neither maintenance nor a missing proof is critical.
     has_failed = any(proof["state"] == "failed" for proof in readiness.get("proofs", ()))
     critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)

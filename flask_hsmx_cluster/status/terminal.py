@@ -26,7 +26,7 @@ _PATHS: dict[str, Kind] = {"up": "ok", "down": "bad"}
 
 def print_status(status: Status) -> None:
     """Print the status."""
-    print_line(f"{status_text.headline(status)}.", bold=True)
+    print_line(f"{status_text.describe_headline(status)}.", bold=True)
     _print_alarms(status["alarms"])
     click.echo()
     if status["cluster"] is not None:
@@ -37,14 +37,14 @@ def print_status(status: Status) -> None:
 
 
 def _print_advice(status: Status) -> None:
-    notices = [status_text.notice(status), notify_text.notice(status)]
+    notices = [status_text.describe_unreplicated(status), notify_text.notice(status)]
     step = next_step(status)
     if any(notices) or step != "failover":
         click.echo()
     for notice in filter(None, notices):
         print_line(notice)
     if step != "failover":
-        print_line(f"Next step: {status_text.step(step, status).removesuffix(' …')}", bold=True)
+        print_line(f"Next step: {status_text.describe_step(step, status).removesuffix(' …')}", bold=True)
 
 
 def _print_alarms(raised: list[AlarmStatus]) -> None:
@@ -64,13 +64,24 @@ def _print_alarms(raised: list[AlarmStatus]) -> None:
 
 def _print_summary(status: Status) -> None:
     for line in filter(
-        None, (status_text.since(status), " ".join(status_text.details(status)), status_text.preference_status(status))
+        None,
+        (
+            status_text.describe_active_since(status),
+            " ".join(status_text.list_details(status)),
+            status_text.describe_preference(status),
+        ),
     ):
         print_line(line)
     print_line(
-        " ".join(["Would a failover work now?", status_text.readiness(status)[1], *status_text.obstacles(status)])
+        " ".join(
+            [
+                "Would a failover work now?",
+                status_text.describe_readiness(status)[1],
+                *status_text.list_obstacles(status),
+            ]
+        )
     )
-    for fault in status_text.faults(status):
+    for fault in status_text.list_faults(status):
         print_line(fault, "bad")
 
 
@@ -86,7 +97,7 @@ def _network_rows(status: Status) -> Iterator[Row]:
     if status["cluster"] is None:
         return
     for vip in status["virtual_ips"]:
-        text = f"{vip['address']} on {vip['port']}: {vip['text'] or status_text.reading(vip['reading'])}"
+        text = f"{vip['address']} on {vip['port']}: {vip['text'] or status_text.describe_probe(vip['reading'])}"
         yield Row("Virtual IP", _READINGS.get(vip["reading"], "bad"), text)
     for path in status["paths"]:
         yield Row("Heartbeats", _PATHS.get(path["state"], "plain"), _describe_path(path))
