@@ -20,13 +20,14 @@ from ..core.cli.base import (
 )
 from ..core.health.text import describe_unprobed
 from ..core.node.api import GetStatus, ListPorts
-from ..core.web.state import state
 from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
 from ..interfaces.api import InterfaceReport
+from ..interfaces.report import build_report
 from ..settings import parsing
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import SettingsInForce, list_port_names, print_saved, print_unconfirmed, save_change
+from ..settings.client import peer_id_of
 from ..translate import gettext as _
 from ..translate import ngettext
 from . import alias_import, edit
@@ -88,7 +89,7 @@ def add(address: str, port: str, more: tuple[str, ...], name: str, advertise: st
     row = _parse_argument(
         "networks.address", lambda: edit.network(address, port, name, advertise or "", dns, list_port_names())
     )
-    return save_change(lambda settings: edit.added(settings, "networks", [row]))
+    return save_change(lambda settings: edit.add_networks(settings, [row]))
 
 
 @subcommand(network)
@@ -123,7 +124,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Outp
     rows = _parse_argument(
         "aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, list_port_names())
     )
-    return save_change(lambda settings: edit.added(settings, "aliases", rows))
+    return save_change(lambda settings: edit.add_aliases(settings, rows))
 
 
 @subcommand(network)
@@ -137,13 +138,13 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: in
     Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
-    result = alias_import.add(state().call, _read_text(file), port, dry_run, confirm_within)
+    result = alias_import.add(send, _read_text(file), port, dry_run, confirm_within)
     return Output(result, _print_import_preview if dry_run else _print_imported)
 
 
 def _print_import_preview(result: ImportResult) -> None:
     echo(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(result["aliases"])))
-    for entry in edit.entries(result):
+    for entry in edit.alias_entries(result["aliases"]):
         _print_entry(entry)
     _print_import_warnings(result)
 
@@ -180,7 +181,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> O
     target = " ".join(arguments[:-1]).removesuffix(" via")
     router = arguments[-1]
     row = _parse_argument("routes.destination", lambda: edit.route(target, router, port, list_port_names()))
-    return save_change(lambda settings: edit.added(settings, "routes", [row]))
+    return save_change(lambda settings: edit.add_routes(settings, [row]))
 
 
 @subcommand(network)
@@ -207,7 +208,7 @@ def interfaces() -> Output:
     Compares the settings with the addresses that the gateways currently have.
     """
     current = SettingsInForce().reply
-    report = interfaces_edit.report(current, send(ListPorts())["ports"], *interfaces_edit.ask_peer_ports(state().call))
+    report = build_report(current, send(ListPorts())["ports"], *interfaces_edit.ask_peer_ports(send))
     return Output(report, _print_interfaces)
 
 
@@ -254,11 +255,11 @@ def fetch_interfaces() -> Output:
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
     current = SettingsInForce()
-    peer_ports, error = interfaces_edit.ask_peer_ports(state().call)
+    peer_ports, error = interfaces_edit.ask_peer_ports(send)
     if error is not None:
         raise error
-    report = interfaces_edit.report(current.reply, send(ListPorts())["ports"], peer_ports)
-    peer_id = next(node["node_id"] for node in current.settings["nodes"] if node["node_id"] != current.node_id)
+    report = build_report(current.reply, send(ListPorts())["ports"], peer_ports)
+    peer_id = peer_id_of(current.reply)
     changed = current.settings
     filled = {}
     for row in report["interfaces"]:

@@ -10,4 +10,4 @@ from .api import ImportAliases, ImportResult
 
 @rest.serves(ImportAliases)
 def import_aliases(request: ImportAliases) -> ImportResult:
-    return alias_import.add(state().call, request.lines, request.port or "", request.dry_run, request.confirm_within_s)
+    return alias_import.add(state().send, request.lines, request.port or "", request.dry_run, request.confirm_within_s)

@@ -15,13 +15,13 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
-from ..core.settings.json_form import SettingsJson
+from ..core.settings.json_form import SettingsJson, TargetJson
 from ..errors import ChecksFailed
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
-from ..values import Json
+from ..values import Json, read
 from . import config
-from .api import SendTestMessage
+from .api import STATUS, SendTestMessage, TargetStatus
 from .parsing import normalised
 from .web import TARGETS, check_target, describe_state, describe_test
 
@@ -57,7 +57,7 @@ def _target_options(function: Function) -> Function:
 @subcommand(notify_group)
 def _list() -> Output:
     """List the targets and their status."""
-    return list_entries(TARGETS, "targets", _format_target, "There are no notification targets.")
+    return list_entries(TARGETS, STATUS, "targets", _format_target, "There are no notification targets.")
 
 
 @subcommand(notify_group)
@@ -70,7 +70,7 @@ def add(**options: Any) -> Output:
 
     Check it afterwards with the command test.
     """
-    return save_entry(TARGETS, options, {**vars(config.Target("", "", "")), "recipients": []}, _normalise_target)
+    return save_entry(TARGETS, options, _parse_target, {**vars(config.Target("", "", "")), "recipients": []})
 
 
 @subcommand(notify_group)
@@ -82,7 +82,7 @@ def change(**options: Any) -> Output:
 
     Omitted options keep their values. A new server or user name requires the password again.
     """
-    return save_entry(TARGETS, options, normalise=_normalise_target)
+    return save_entry(TARGETS, options, _parse_target)
 
 
 @subcommand(notify_group)
@@ -105,14 +105,14 @@ def test(name: str) -> Output:
     return Output(report, lambda _report: echo(describe_test(name, report), err=failed), failed)
 
 
-def _normalise_target(typed: Json, current: SettingsJson) -> Json:
-    row = normalised(typed)
+def _parse_target(typed: Json, current: SettingsJson) -> TargetJson:
+    row = read(TargetJson, normalised(typed))
     changed = TARGETS.saved(current, row, new=row["name"] not in TARGETS.by_name(current))
     if findings := check_target(row, changed, current):
         raise ChecksFailed(findings)
     return row
 
 
-def _format_target(row: Json, status: Json | None) -> str:
+def _format_target(row: TargetJson, status: TargetStatus | None) -> str:
     sign, _kind, text = describe_state(row, status)
     return f"{sign} {row['name']:16} {row['kind']:8} {row['address']:40} {text}"

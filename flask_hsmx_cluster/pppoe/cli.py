@@ -14,11 +14,12 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
+from ..core.settings.json_form import ConnectionJson, SettingsJson
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
-from ..values import Json
+from ..values import Json, read
 from . import config
-from .api import SetConnection
+from .api import STATUS, ConnectionStatus, SetConnection
 from .web import CONNECTIONS, unknown_state
 
 
@@ -50,7 +51,7 @@ def _connection_options(function: Function) -> Function:
 @subcommand(pppoe_group)
 def _list() -> Output:
     """List the connections and their status."""
-    return list_entries(CONNECTIONS, "connections", _format_connection, "There are no PPPoE connections.")
+    return list_entries(CONNECTIONS, STATUS, "connections", _format_connection, "There are no PPPoE connections.")
 
 
 @subcommand(pppoe_group)
@@ -64,7 +65,7 @@ def add(**options: Any) -> Output:
     """
     if not options["password_stdin"]:
         options["password"] = click.prompt("Password", hide_input=True, err=True)
-    return save_entry(CONNECTIONS, options, vars(config.Connection("", "", "", "")))
+    return save_entry(CONNECTIONS, options, _parse_connection, vars(config.Connection("", "", "", "")))
 
 
 @subcommand(pppoe_group)
@@ -76,7 +77,7 @@ def change(**options: Any) -> Output:
 
     Omitted options keep their values. A new interface or user name requires the password again.
     """
-    return save_entry(CONNECTIONS, options)
+    return save_entry(CONNECTIONS, options, _parse_connection)
 
 
 @subcommand(pppoe_group)
@@ -107,5 +108,9 @@ def disconnect(name: str) -> Output:
     return Output(send(SetConnection(name=name, connect=False)), f"{name} is disconnected.")
 
 
-def _format_connection(row: Json, status: Json | None) -> str:
+def _parse_connection(typed: Json, _current: SettingsJson) -> ConnectionJson:
+    return read(ConnectionJson, typed)
+
+
+def _format_connection(row: ConnectionJson, status: ConnectionStatus | None) -> str:
     return f"{row['name']:16} {row['port']:15} {status['text'] if status else unknown_state()}"

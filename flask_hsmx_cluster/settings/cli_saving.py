@@ -5,21 +5,29 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import TypedDict, Unpack
+from typing import TypedDict, TypeVar, Unpack
 
 from ..core.cli.base import Output, echo, print_finding, send
-from ..core.health.status import UnconfirmedRevision
+from ..core.health.status import Section, UnconfirmedRevision
 from ..core.health.text import describe_unprobed
 from ..core.node.api import GetStatus, ListPorts
 from ..core.settings.json_form import SettingsJson
-from ..core.web.state import state
 from ..errors import ChecksFailed, RequestRefused
 from ..values import Json
-from . import api, fields, model, rules
+from . import api, model, rules
+from .client import require_formed
+from .fields import NamedEntries, Row
 from .warnings import virtual_mac_warnings
 
 #: Read limit for a password, characters; longer than any valid one.
 MAX_PASSWORD_LENGTH = 4096
+
+
+class _Named(TypedDict):
+    name: str
+
+
+EntryStatus = TypeVar("EntryStatus", bound=_Named)
 
 
 class SaveFlags(TypedDict, total=False):
@@ -45,16 +53,14 @@ class SettingsInForce:
     """
 
     def __init__(self) -> None:
-        self.reply = send(api.GetSettings())
-        if not self.reply["formed"] or self.reply["settings"] is None:
-            raise RequestRefused("This gateway is not in a cluster.", "Create a cluster, or join one.")
+        self.reply = require_formed(send(api.GetSettings()))
         self.settings = self.reply["settings"]
         self.node_id = self.reply["node_id"]
 
     def propose(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> api.SaveResult:
         """Check changed settings, and have the agent save them."""
         require_valid(changed, self.node_id)
-        for warning in virtual_mac_warnings(self.settings, changed, state().call):
+        for warning in virtual_mac_warnings(self.settings, changed, send):
             print_finding(warning, err=True)
         return send(api.SaveSettings(settings=changed, base_revision=self.reply["revision"], **flags))
 
@@ -81,21 +87,21 @@ def save_change(change: Callable[[SettingsJson], SettingsJson], confirm_within: 
 
 
 def save_entry(
-    entries: fields.NamedEntries,
+    entries: NamedEntries[Row],
     options: Json,
+    parse: Callable[[Json, SettingsJson], Row],
     defaults: Json | None = None,
-    normalise: Callable[[Json, SettingsJson], Json] = lambda entry, _settings: entry,
 ) -> Output:
     """Save a command's options as a new entry with ``defaults``, or else into the existing entry.
 
-    :param normalise: takes the typed entry and the settings in force, and returns the entry to store.
+    :param parse: takes the typed entry and the settings in force, and returns the entry to store.
     """
     given = {key: value for key, value in options.items() if value is not None}
     if given.pop("password_stdin"):  # first: the settings may change while this waits
         given["password"] = _read_password()
     current = SettingsInForce()
     flags = save_flags(given.pop("confirm_within", None))
-    entry = normalise((defaults or entries.named(current.settings, given["name"])) | given, current.settings)
+    entry = parse({**(defaults or entries.named(current.settings, given["name"])), **given}, current.settings)
     return current.save(entries.saved(current.settings, entry, new=defaults is not None), **flags)
 
 
@@ -107,11 +113,15 @@ def _read_password() -> str:
 
 
 def list_entries(
-    entries: fields.NamedEntries, json_key: str, format_entry: Callable[[Json, Json | None], str], if_empty: str
+    entries: NamedEntries[Row],
+    section: Section[list[EntryStatus]],
+    json_key: str,
+    format_entry: Callable[[Row, EntryStatus | None], str],
+    if_empty: str,
 ) -> Output:
     """List the entries. ``format_entry`` takes an entry and its state on this gateway."""
     rows = entries.rows(SettingsInForce().settings)
-    states = entries.by_name(send(GetStatus()))
+    states = {status["name"]: status for status in section.of(send(GetStatus())) or []}
 
     def print_entries(_reply: object) -> None:
         for line in [format_entry(row, states.get(row["name"])) for row in rows] or [if_empty]:

@@ -20,7 +20,7 @@ from dataclasses import replace
 from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, is_typeddict
 from unittest import mock
 
 import click
@@ -131,6 +131,8 @@ def _module(module: ModuleType) -> Lines:
 
 
 def _class(where: str, kind: type) -> Lines:
+    if is_typeddict(kind):
+        return  # it is a plain dictionary at run time
     if issubclass(kind, models.Base):
         return  # its columns are among what is stored
     if not issubclass(kind, enum.Enum):
