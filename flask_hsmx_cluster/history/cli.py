@@ -101,9 +101,8 @@ def _print_history(span: str, history: api.History) -> None:
     for incident in history["incidents"]:
         outage = f" (outage {text.format_outage(incident)})" if incident["outage"] else ""
         sign = text.describe_incident_severity(incident)[1]
-        echo(
-            f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {text.describe_incident(incident)}{outage}"
-        )
+        title = text.describe_incident(incident)
+        echo(f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {title}{outage}")
         echo(f"    {text.describe_reason(incident)}")
     if history["before"]:
         echo(f"Older ones: flask cluster history --span {span} --before {history['before']}")

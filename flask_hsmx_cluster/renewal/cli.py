@@ -13,6 +13,7 @@ from ..core.cli.base import (
     subcommand,
 )
 from . import api, text
+from .guide import Kind
 
 
 @group("renewal", Section.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
@@ -32,7 +33,7 @@ def _status(look: bool) -> Output:
 
 @subcommand(renewal)
 @click.argument("kind", type=click.Choice(text.KINDS), default="certificate")
-def _begin(kind: api.Kind) -> Output:
+def _begin(kind: Kind) -> Output:
     """Start a certificate renewal or an upgrade."""
     return Output(send(api.BeginRenewal(kind=kind)), _print_renewal)
 

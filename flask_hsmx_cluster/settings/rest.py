@@ -55,7 +55,7 @@ def _dry_run_removes(request: SaveSettings | RestoreRevision, addresses: Collect
     if request.dry_run:
         return False
     try:
-        preview = state().send(type(request)(**request.to_json() | {"dry_run": True}))
+        preview = state().send(request.from_json(request.to_json() | {"dry_run": True}))
     except ClusterError:
         return False  # the request itself says why
     return any(address in preview.get("moves", ()) for address in addresses)

@@ -19,6 +19,7 @@ from ..core.health.text import describe_failover
 from ..core.i18n.formats import format_duration
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.rpc.request import arguments_of
+from ..decision.bounds import Site
 from ..errors import ClusterError, RequestRefused
 from ..settings.api import GetSettings
 from ..settings.cli_options import Time
@@ -128,7 +129,7 @@ def promise() -> Output:
     return Output(guarantees.guarantees_to_json(site, formed), lambda _reply: _print_guarantees(site, formed))
 
 
-def _print_guarantees(site: guarantees.Site, formed: bool) -> None:
+def _print_guarantees(site: Site, formed: bool) -> None:
     timing = site.timing
     if not formed:
         echo("This gateway is not in a cluster. With the default settings:")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster import control, models, verbs
+from flask_hsmx_cluster import control, models
 from flask_hsmx_cluster.agent import api as agent_api
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.store import background_writer
@@ -29,6 +29,7 @@ from flask_hsmx_cluster.preflight import checks, ports
 from flask_hsmx_cluster.renewal import __main__ as looking
 from flask_hsmx_cluster.renewal import certificate, probe
 from flask_hsmx_cluster.replication import pgoutput, scope
+from flask_hsmx_cluster.replication.quarantine import api as quarantine_api
 from flask_hsmx_cluster.settings import model, parsing, revisions
 from flask_hsmx_cluster.web import access, api, monitoring
 from flask_hsmx_cluster.worker import LONGEST_LINE
@@ -100,7 +101,7 @@ MI = 1024 * 1024
         ),
         ("Typed values", f"address {parsing.MAX_ADDRESS_LENGTH} characters, time {parsing.MAX_TIME_LENGTH} "),
         ("Events per request", f"{agent_api.MAX_EVENTS_SIZE:,} characters"),
-        ("Quarantine per request", f"{verbs.MAX_ROWS} rows"),
+        ("Quarantine per request", f"{quarantine_api.MAX_ROWS} rows"),
         ("Settings |", f"{model.MAX_SIZE // KI} KiB, {model.MAX_VIRTUAL_IPS} virtual IPs"),
         ("Networks", f"{networks_config.MAX_NETWORKS} networks"),
         (

@@ -14,7 +14,7 @@ from flask.testing import FlaskClient
 from jinja2 import FileSystemBytecodeCache, StrictUndefined
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.verbs import VERBS
+from flask_hsmx_cluster.control import VERBS
 
 from .fake_agent import FakeAgent
 

@@ -11,7 +11,6 @@ A command returns an :class:`Output`, which is printed as text, or with ``--json
 from __future__ import annotations
 
 import getpass
-import inspect
 import json
 import os
 import sys
@@ -126,11 +125,10 @@ def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
 
 def prints_output(function: CommandFunction) -> Callable[..., None]:
     """Run a command's function in the app's context, and print what it returns."""
-    legacy = {"as_json", "options"} & inspect.signature(function).parameters.keys()
 
     @wraps(function)
     def run(as_json: bool, **arguments: object) -> None:
-        output = function(**arguments, **({"as_json": as_json} if legacy else {}))
+        output = function(**arguments)
         if output is None:
             return
         if as_json:

@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.rpc.client import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.history import archive, timeline
 from flask_hsmx_cluster.history.archive import Archive, Head, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.sentence import Sentence
-from flask_hsmx_cluster.verbs import MAX_LINE
 
 from ..gateways import ENDS_OF_B, settings_of_one
 from .pair import NOON, Pair

@@ -281,7 +281,7 @@ def test_the_checks_name_steps_of_the_page() -> None:
     ],
 )
 def test_versions_of_packages(requirement: str, good: bool) -> None:
-    assert (list(checks._package(requirement)) == []) is good
+    assert (list(checks._check_package(requirement)) == []) is good
 
 
 @pytest.mark.parametrize(
@@ -309,7 +309,9 @@ def test_the_web_app_may_run_as_whoever_reaches_the_agent(uids: tuple[int, ...],
 def test_a_rule_of_polkit_is_asked_for_by_units_of_services(root: Path, service: dict[str, Any], missing: bool) -> None:
     stated = ServicesConfig((service_from({"name": "DHCP", **service}),)).to_json()
     for text in (stated, json.dumps(json.loads(stated), separators=(",", ":"))):
-        found = checks._services(checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text)))
+        found = checks._check_service_rights(
+            checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text))
+        )
         assert ("polkit" in [one.key for one in found]) is missing
 
 
@@ -329,7 +331,7 @@ def test_units_need_polkitd_and_a_rule_that_lists_them(
     monkeypatch.setattr(checks.shutil, "which", lambda *_arguments, **_options: pkaction)
     services = ServicesConfig((service_from({"name": "DHCP", "unit": "kea.service"}),)).to_json()
     here = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
-    assert [finding.key for finding in checks._services(here)] == keys
+    assert [finding.key for finding in checks._check_service_rights(here)] == keys
 
 
 def test_an_upgrade_renews_the_peer_file_of_pppd(root: Path) -> None:
