@@ -4,25 +4,28 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.workers import ReplicatorProcess
+from ..agent.config import AgentConfig
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
-from ..errors import RequestRefused
+from ..errors import FindingJson, RequestRefused
 from ..linux.clock import boot_time_s
 from ..readiness import Proof
 from ..sentence import Sentence, joined
 from . import disk_space, preflight
+from .api import CheckResult, DatabaseReport, SubscriptionStatus
+from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
+from .process import ReplicatorProcess
 from .scope import Scope
 from .stream_health import StreamHealth
+from .worker_api import GetReport, StartChecks
 
 #: Timeout of the replicator's checks, which also query the peer's database, s.
 CHECK_TIMEOUT_S = 20.0
 POLL_S = 0.1
-MAX_SENT_ALARMS = 8
 #: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
 FOLLOW_ALARM_S = 5.0
 #: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
@@ -58,7 +61,7 @@ class ApplyWatch:
         """Whether there are errors; else the worker is gone."""
         return self._rises > 0
 
-    def look(self, streams: Iterable[Mapping[str, Any]], now: float, expected: bool) -> bool:
+    def look(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
         """Record the state of the streams, and return whether they have stopped.
 
         :param now: s, monotonic.
@@ -104,42 +107,46 @@ class DataChecks:
     def __init__(
         self,
         cluster: Cluster,
-        link: ReplicatorProcess,
+        config: AgentConfig,
+        store: NodeStore,
+        worker: ReplicatorProcess,
         scope: Callable[[], Scope],
         scope_alarms: Callable[[], Iterable[Alarm]] = tuple,
     ) -> None:
         self._cluster = cluster
-        self._link = link
+        self._config = config
+        self._store = store
+        self._worker = worker
         self._scope = scope
         self._scope_alarms = scope_alarms
         self._watch = ApplyWatch()
         self._streams = StreamHealth()
-        self._shown: dict[str, Any] = {}
+        self._shown: DatabaseReport = {}
         self._trouble: _Trouble | None = None
         self._differ: Alarm | None = None
         self._peer_alarms: list[Alarm] = []
-        self.registry = AlarmRegistry(cluster.store.record)
+        self.registry = AlarmRegistry(store.record)
         self._problem_since: float | None = None
         self._asked_why = float("-inf")
-        self.last_sent: list[dict[str, Any]] = []  #: the alarms last sent to the peer
+        self.last_sent: list[PeerAlarm] = []  #: the alarms last sent to the peer
 
     # -- input --------------------------------------------------------------------------------------------------
 
-    def run(self, role: str) -> dict[str, Any]:
+    def run(self, role: str) -> CheckResult:
         """Run the checks and return their result.
 
         :raises ClusterError: the replicator does not answer.
         """
-        number = self._link.ask("check", passive=role == "passive")["number"]
+        number = self._worker.send(StartChecks(passive=role == "passive"))["number"]
         deadline = time.monotonic() + CHECK_TIMEOUT_S
         while time.monotonic() < deadline:
-            found: dict[str, Any] = self._link.ask("look")["checks"]
+            found = self._worker.send(GetReport())["checks"]
             if found["number"] >= number:
                 return found
             time.sleep(POLL_S)
         raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
-    def seen(self, shown: dict[str, Any], role: str, peer_role: str) -> None:
+    def seen(self, shown: DatabaseReport, role: str, peer_role: str) -> None:
         """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
         now = boot_time_s()
         outdated = _outdates_checks(self._shown, shown)
@@ -158,9 +165,9 @@ class DataChecks:
             self._watch.look(shown["streams"], now, role == "passive" and peer_role == "active" and not under_way)
         if outdated or (self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S):
             self._asked_why = now
-            self._link.ask("check", passive=role == "passive")
+            self._worker.send(StartChecks(passive=role == "passive"))
 
-    def take_peer_facts(self, facts: Mapping[str, Any]) -> None:
+    def take_peer_facts(self, facts: PeerDatabaseInfo) -> None:
         """Process the peer's scope and alarms."""
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
@@ -171,7 +178,7 @@ class DataChecks:
         )
         self.take_peer_alarms(facts["alarms"])
 
-    def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
+    def take_peer_alarms(self, alarms: Iterable[PeerAlarm]) -> None:
         """Record the peer's alarms."""
         _own, peer = self._names()
         self._peer_alarms = [
@@ -210,10 +217,13 @@ class DataChecks:
         """Yield what was last observed of the change streams."""
         return self._streams.proofs(self._cluster.role(), self._names()[1])
 
-    def own_alarms(self) -> list[dict[str, Any]]:
+    def own_alarms(self) -> list[PeerAlarm]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
         alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
-        return [alarm.as_dict() for alarm in alarms[:MAX_SENT_ALARMS]]
+        return [
+            PeerAlarm(key=alarm.key, severity=alarm.severity, text=alarm.text, remedy=alarm.remedy)
+            for alarm in alarms[:MAX_SENT_ALARMS]
+        ]
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
@@ -235,7 +245,7 @@ class DataChecks:
             )
             return
         role = self._cluster.role()
-        checked = self._shown.get("checks", {}).get("findings", [])
+        checked = self._shown["checks"]["findings"] if "checks" in self._shown else []
         findings = [finding for finding in checked if finding["key"] != "database_disk"]  # that was just read anew
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
@@ -261,7 +271,7 @@ class DataChecks:
         yield from self._scope_alarms()
         yield from self._peer_alarms
 
-    def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
+    def _stopped(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
         if not self._watch.failing:
             return Alarm(
@@ -278,7 +288,9 @@ class DataChecks:
                     peer=peer,
                 ),
             )
-        words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
+        checks = self._shown.get("checks")
+        failure = str(checks.get("failure", "")) if checks else ""
+        remedy = str(checks.get("failure_remedy", "")) if checks else ""
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
         text = joined(
@@ -289,7 +301,7 @@ class DataChecks:
                     own=own,
                     peer=peer,
                 ),
-                Sentence("PostgreSQL reports: %(detail)s.", detail=words) if words else "",
+                Sentence("PostgreSQL reports: %(detail)s.", detail=failure) if failure else "",
                 because[0]["text"] if because else "",
             ]
         )
@@ -302,16 +314,14 @@ class DataChecks:
         )
 
     def _names(self) -> tuple[str, str]:
-        cluster = self._cluster
-        revision_state = cluster.revision_state()
-        peer = revision_state.applied.settings.peer_of(cluster.node_id) if revision_state else None
-        return cluster.config.node_name, peer.name if peer else Sentence("the other gateway")
+        peer = self._cluster.peer()
+        return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
     def _older(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
         own_name, peer_name = self._names()
-        facts = self._cluster.store.peer()
-        own = self._cluster.config.firmware_version
+        facts = self._store.peer()
+        own = self._config.firmware_version
         peer = facts.firmware if facts else ""
         if not peer or peer == own:
             return Sentence(
@@ -330,7 +340,7 @@ class DataChecks:
         )
 
 
-def _outdates_checks(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
+def _outdates_checks(before: DatabaseReport, now: DatabaseReport) -> bool:
     """Return whether something has happened between two reports that should not wait for the next periodic check."""
     if _has_compared(now) and not _has_compared(before):
         return True  # a subscription may have lost a table while the publication lacked it
@@ -338,15 +348,15 @@ def _outdates_checks(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
     return len(digests) > 1
 
 
-def _has_compared(report: Mapping[str, Any]) -> bool:
+def _has_compared(report: DatabaseReport) -> bool:
     """Return whether the last resync has finished, and compared tables."""
     rejoined = report.get("following", {}).get("rejoined")
-    return bool(rejoined) and "compare" in rejoined["ways"].values()
+    return rejoined is not None and "compare" in rejoined["ways"].values()
 
 
-def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:
+def _by_key(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
-    kinds: dict[str, list[dict[str, Any]]] = {}
+    kinds: dict[str, list[FindingJson]] = {}
     for finding in findings:
         kinds.setdefault(finding["key"], []).append(finding)
     for key, same in kinds.items():

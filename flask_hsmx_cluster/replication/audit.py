@@ -6,7 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final
 
 from psycopg import sql
 from psycopg.errors import LockNotAvailable
@@ -16,6 +16,7 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
 from . import access, drift, event_triggers, long_values, requirements, table_checks, write_fence
+from .api import AuditObservation
 from .config import PeerDatabase, ReplicatorConfig
 from .connections import Connection, failures, fetch_one
 from .continuity import Continuity
@@ -114,7 +115,7 @@ class ServerAudit:
     def findings(self) -> list[Finding]:
         return [*self._result.findings, *self._login_findings]
 
-    def observation(self) -> dict[str, Any]:
+    def observation(self) -> AuditObservation:
         """Return the first problem that the last audit found, and its time."""
         result = self._result
         return {"problem": result.problem, "observed_at": result.observed_at}

@@ -9,7 +9,6 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from psycopg import sql
 
@@ -17,6 +16,7 @@ from ..errors import ClusterError, Finding, blocking_first
 from ..logs import Trouble
 from ..sentence import Sentence, joined
 from . import access, disk_space, owner_rights, subscriptions, table_checks
+from .api import CheckResult
 from .catalog import Name, SchemaMismatch, SharedTable, counterparts, published, shared_tables
 from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
 from .migration import state as migration_state
@@ -296,34 +296,26 @@ def last_failure(connection: Connection) -> str:
     return last_apply_error(bytes(data).decode(errors="replace"))
 
 
-def as_dict(result: CheckReport) -> dict[str, object]:
-    """Serialise a report for the agent."""
-    findings = [finding.as_dict() for finding in result.findings[:MAX_FINDINGS]]
-    return {"findings": findings, "done": result.done, "renew": result.renew}
-
-
-class Checking(BackgroundTask):
-    """Runs the checks in the background, because the peer may be slow to answer.
-
-    The state is the last finished report. ``number`` counts the runs. After an ``error`` the earlier findings stay.
-    """
+class Checking(BackgroundTask[CheckResult]):
+    """Runs the checks in the background, because the peer may be slow to answer."""
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:
-        super().__init__("checks", number=0, findings=[], done=[], renew=False, error="")
+        super().__init__("checks", CheckResult(number=0, findings=[], done=[], renew=False, error=""))
+        self._result = self._idle  # of the run that is under way
         self._open = open_connection
         self._number = 0
         self._absent = Trouble(log, "The other gateway's tables are compared again")
 
-    def begin(self, gateway: CheckedGateway, peer_here: str) -> dict[str, Any]:
+    def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
         """Start a run unless one is under way, and return the number that its report will have.
 
         :param peer_here: DSN of the active gateway's database; "" skips the comparison with it.
         """
         if not self.under_way():
             self._number += 1
-            self._report = {**self._state, "renew": False}
+            self._result = {**self._state, "renew": False}
             self._start(lambda: self._check(gateway, peer_here), **self._state)
-        return {"number": self._number}
+        return self._number
 
     def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
         with (
@@ -331,12 +323,17 @@ class Checking(BackgroundTask):
             self._peer(peer_here) or nullcontext() as peer,
             self._open() as connection,
         ):
-            self._report = as_dict(look(connection, gateway, peer))
+            report = look(connection, gateway, peer)
+            findings = [finding.as_dict() for finding in report.findings[:MAX_FINDINGS]]
+            self._result = CheckResult(
+                number=self._number, findings=findings, done=list(report.done), renew=report.renew, error=""
+            )
             failure = last_failure(connection) if peer_here else ""
-            self._report |= {"failure": failure, "failure_remedy": remedy_for(failure)}
+            self._result |= {"failure": failure, "failure_remedy": remedy_for(failure)}
 
-    def _finish(self, **outcome: Any) -> None:
-        self._state = {**self._report, "error": outcome.get("error", ""), "number": self._number}
+    def _finish(self, **outcome: object) -> None:
+        error = outcome.get("error")
+        self._state = {**self._result, "error": error if isinstance(error, str) else "", "number": self._number}
 
     def _peer(self, peer_here: str) -> Connection | None:
         if not peer_here:

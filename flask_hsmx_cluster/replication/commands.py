@@ -19,8 +19,9 @@ from .connections import Connection, connect
 from .prepare import Preparation, Removal
 from .prepare import prepare as prepare_server
 from .prepare import unprepare as unprepare_server
+from .replicator import Replicator
 from .scope import Scope
-from .worker import Replicator
+from .worker_api import LeaveCluster
 
 #: Debian's socket directory and superuser account.
 SOCKETS = "/var/run/postgresql"
@@ -61,7 +62,7 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
                         "longer run, use `flask cluster database unprepare --force`.",
                     )
                 with closing(Replicator()) as replicator:
-                    replicator.forget(dsn, node_id)
+                    replicator.leave_cluster(LeaveCluster(dsn=dsn, node_id=node_id))
             done = unprepare_server(connection)
     credentials.unlink(missing_ok=True)
     return done

@@ -8,13 +8,14 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from ..errors import ClusterError, Finding
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
 from . import commit_mode
+from .api import CommitObservation
 from .commit_probe import CommitProbe
 from .connections import Connection, DatabaseFailure, failures
 from .names import SUBSCRIPTION
@@ -117,7 +118,7 @@ class CommitControl:
         if request and name != request.name:
             self._wake.set()
 
-    def observation(self) -> dict[str, Any]:
+    def observation(self) -> CommitObservation:
         """Return the requested mode, what the last test commit showed, and when."""
         request = self._request or _Request(False)
         return {"synchronous": request.synchronous, "waited": request.waited, "observed_at": request.observed_at}

@@ -12,10 +12,11 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from psycopg import sql
 
+from ..core.rpc.worker_api import FollowerReport
 from ..errors import ClusterError
 from ..logs import Trouble
 from ..sentence import Sentence
@@ -309,7 +310,7 @@ class FollowerMonitor:
         self._throttle = WriteThrottle()
         self._throttled_ms: int | None = None  #: the delay last set in the database
 
-    def look(self) -> dict[str, Any]:
+    def look(self) -> FollowerReport:
         """Return the peer's replication state.
 
         ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
@@ -335,7 +336,15 @@ class FollowerMonitor:
             connection.execute(_JOINED, (system,), prepare=True)
         self._seen_lsn = seen_lsn
         brake_ms = self._slow(connection, written, applied if setup.synchronous else None)
-        return {**found.__dict__, "caught_up": caught_up, "filled": bool(row is None or joined), "brake_ms": brake_ms}
+        return FollowerReport(
+            streaming=found.streaming,
+            lag_bytes=found.lag_bytes,
+            kept_bytes=found.kept_bytes,
+            wal_status=found.wal_status,
+            caught_up=caught_up,
+            filled=bool(row is None or joined),
+            brake_ms=brake_ms,
+        )
 
     def _slow(self, connection: Connection, written: int, applied: int | None) -> int:
         ms = self._throttle.look(time.monotonic(), written, applied)

@@ -10,8 +10,9 @@ from pathlib import Path
 from ..errors import ConfigError, cause_of
 from ..linux import file_io
 from ..sentence import Sentence
-from ..values import Json, read, write
+from ..values import read, write
 from .scope import Scope
+from .worker_api import ReplicatorConfigJson
 
 #: Largest file of credentials, bytes.
 MAX_CREDENTIALS = 64 * 1024
@@ -70,7 +71,7 @@ class ReplicatorConfig:
         return self.peer.node_id if self.peer else ""
 
 
-def config_from(arguments: Json) -> ReplicatorConfig:
+def config_from(arguments: ReplicatorConfigJson) -> ReplicatorConfig:
     """Return the configuration in the agent's message."""
     return ReplicatorConfig(
         dsn=arguments["dsn"],

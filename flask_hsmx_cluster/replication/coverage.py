@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any, Literal
 
 from sqlalchemy import Column, MetaData, Table
 
 from ..errors import ClusterError, Finding
 from ..sentence import Sentence
+from ..values import write
+from .api import CoverageJson
 from .declare import Declared, draws_from_sequence, name_of, type_text
 from .patterns import expand
 from .rules import KEPT, NOT_DECLARED
@@ -66,9 +68,14 @@ class Coverage:
         counts = {kind: sum(table.kind == kind for table in self.tables) for kind in ("shared", "bulk", "local")}
         return {**counts, "not_declared": sum(not table.declared for table in self.tables)}
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> CoverageJson:
         """Serialise for ``--json``."""
-        return {**asdict(self), "counts": self.counts}
+        return CoverageJson(
+            replicable=self.replicable,
+            tables=write(self.tables),
+            warnings=[warning.as_dict() for warning in self.warnings],
+            counts=self.counts,
+        )
 
 
 def cover(

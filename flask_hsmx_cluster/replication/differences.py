@@ -23,7 +23,8 @@ from ..linux import file_io
 from ..linux.clock import Moment, boot_time_s
 from ..readiness import Proof
 from ..sentence import Sentence, printable_only
-from ..values import Count, Json, Text, max_length, printable
+from ..values import Count, Text, max_length, printable
+from .api import Comparison, TableComparison
 from .scope import MAX_TABLES
 from .verdict import table_verdict
 
@@ -60,9 +61,10 @@ class Findings:
     seen_at: Text = ""
     failures: Count = 0
 
-    def updated(self, state: Json) -> Findings:
+    def updated(self, state: Comparison) -> Findings:
         """Return the findings after a comparison that has ended. What it could not tell stays as it was."""
-        known = set(self.tables) - set(map(printable_only, (state["repaired"] or {}).get("tables", ())))
+        repair = state["repaired"]
+        known = set(self.tables) - set(map(printable_only, repair["tables"] if repair else ()))
         seen_at = self.seen_at
         if state["result"] is not None:
             tables = {printable_only(table["table"]): table for table in state["result"]["tables"]}
@@ -84,9 +86,9 @@ class _Saved:
 class DifferenceMonitor:
     """Keeps the findings, and says when to compare. Thread-safe; readers never wait."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, state_dir: str) -> None:
         self._cluster = cluster
-        self._path = Path(cluster.config.state_dir, FILE_NAME)
+        self._path = Path(state_dir, FILE_NAME)
         self._lock = threading.Lock()
         self._findings = Findings()
         self._due_s = boot_time_s()
@@ -102,11 +104,12 @@ class DifferenceMonitor:
         pair = self._pair()
         return self._findings if self._findings.pair == pair else Findings(pair)
 
-    def observe(self, state: Json) -> None:
+    def observe(self, state: Comparison) -> None:
         """Take in this gateway's last comparison, if it is new."""
         with self._lock:
-            if (state.get("ended_s") or 0.0) > self._ended_s:
-                self._ended_s = state["ended_s"]
+            ended_s = state.get("ended_s") or 0.0
+            if ended_s > self._ended_s:
+                self._ended_s = ended_s
                 self._due_s = self._ended_s + (RETRY_INTERVAL_S if _has_failed(state) else COMPARE_INTERVAL_S)
                 self._save(self.findings.updated(state))
 
@@ -174,10 +177,8 @@ class DifferenceMonitor:
             )
 
     def _pair(self) -> str:
-        revision_state = self._cluster.revision_state()
-        return (
-            " ".join(sorted(node.node_id for node in revision_state.applied.settings.nodes)) if revision_state else ""
-        )
+        settings = self._cluster.settings()
+        return " ".join(sorted(node.node_id for node in settings.nodes)) if settings else ""
 
     def _load(self) -> None:
         try:
@@ -205,11 +206,11 @@ class DifferenceMonitor:
             self._unsaved = False
 
 
-def _has_failed(state: Json) -> bool:
+def _has_failed(state: Comparison) -> bool:
     return state["result"] is None or any(table["problem"] for table in state["result"]["tables"])
 
 
-def _may_hide_difference(table: Json) -> bool:
+def _may_hide_difference(table: TableComparison) -> bool:
     """A row that keeps changing on both gateways is being replicated. A bucket that does may hold another row."""
     return bool(table["problem"] or (table["unsettled"] and not table["key_columns"]))
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from ..decision.events import Severity
 from ..sentence import Sentence, joined
+from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableComparison
 from .verdict import overall_verdict
 
 #: Tables that an event names.
@@ -22,20 +22,20 @@ class DataEvent:
     evidence: tuple[str, ...] = ()
 
 
-def events_between(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEvent]:
+def events_between(before: DatabaseReport, now: DatabaseReport, peer: str) -> list[DataEvent]:
     """Return the events between two reports.
 
-    :param before: the previous reply to ``look``; ``now``: the present one.
+    :param before: the previous report; ``now``: the present one.
     :param peer: the peer's name.
     """
     return [
         *_following(before["following"], now["following"], peer),
         *_quarantine(before, now, peer),
-        *_verify(before.get("verify") or {}, now.get("verify") or {}, peer),
+        *_verify(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
+def _following(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
     was = _copy(before)
     is_now = _copy(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
@@ -69,13 +69,12 @@ def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterat
         )
 
 
-def _first_error(following: dict[str, Any]) -> str:
+def _first_error(following: FollowStatus) -> str:
     """Return why the first of the failed attempts in a row failed. Up to version 0.2, only the last one is reported."""
-    error: str = following.get("first_error", following["error"])
-    return error
+    return following.get("first_error", following["error"])
 
 
-def _copy(following: dict[str, Any]) -> str:
+def _copy(following: FollowStatus) -> str:
     """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
     first_attempt = following.get("copying") and not following.get("first_error")  # a retry must get further
     if not (first_attempt or following.get("total")):
@@ -85,13 +84,13 @@ def _copy(following: dict[str, Any]) -> str:
     return "failed" if following["error"] else "done"
 
 
-def _figures(rejoined: dict[str, Any]) -> Iterator[str]:
+def _figures(rejoined: ResyncSummary) -> Iterator[str]:
     yield Sentence("Rows moved to quarantine: %(n)s", n=f"{rejoined['kept']:,}")
     yield Sentence("Rows fetched from the other gateway: %(n)s", n=f"{rejoined['replaced']:,}")
     yield from rejoined["reasons"]
 
 
-def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
+def _quarantine(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
@@ -107,8 +106,10 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
         )
 
 
-def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
-    if now.get("under_way") or not now.get("ended_at") or now["ended_at"] == before.get("ended_at"):
+def _verify(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
+    if not now or now.get("under_way") or not now.get("ended_at"):
+        return
+    if before and now["ended_at"] == before.get("ended_at"):
         return
     if repaired := now.get("repaired"):
         yield DataEvent(
@@ -150,7 +151,7 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         )
 
 
-def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:
+def _differences(tables: list[TableComparison]) -> Iterator[str]:
     for table in tables[:TABLES_NAMED]:
         # Whoever may view reads the events, and a key may be a session id.
         if count := table.get("differing_rows") or len(table["differing"]):

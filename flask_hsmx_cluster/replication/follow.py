@@ -6,7 +6,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
@@ -16,6 +16,7 @@ from ..errors import ClusterError, cause_of
 from ..logs import Trouble
 from ..sentence import Sentence
 from . import continuity, owner_rights, rejoin, subscriptions, timelines
+from .api import FollowStatus, ResyncSummary
 from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
 from .initial_copy import Amount, Copy, complete_indexes, left_s
@@ -25,7 +26,8 @@ from .promotion import Fork
 from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
-from .task import BackgroundTask, outcome_of
+from .task import BackgroundTask, Fields, outcome_of
+from .worker_api import ForkPoint
 
 #: How long open transactions of the peer are waited for, s.
 TIMEOUT_S: Final = 600.0
@@ -155,7 +157,7 @@ class Progress:
     :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
         bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
     :param left_s: time that is left, s; None while it cannot be said.
-    :param rejoined: how the last rejoin went: see :class:`.rejoin.Rejoined`.
+    :param rejoined: the result of the last resync.
     :param first_error: of the attempts that have failed in a row in this term. A retry keeps it.
     """
 
@@ -168,7 +170,7 @@ class Progress:
     tables_done: int = 0
     tables: int = 0
     left_s: float | None = None
-    rejoined: dict[str, Any] | None = None
+    rejoined: ResyncSummary | None = None
     first_error: str = ""
 
 
@@ -178,7 +180,7 @@ class Other:
 
     :param dsn: how our server reaches the peer's database.
     :param here: how this process does.
-    :param fork: where its data parted from ours, see :meth:`.worker.Replicator.fork`.
+    :param fork: where its data parted from ours.
     :param stalled: subscriptions whose rows are to be replaced, see :mod:`.subscriptions`.
     """
 
@@ -186,7 +188,7 @@ class Other:
     peer_id: str
     dsn: str = field(repr=False)
     here: str = field(repr=False)
-    fork: dict[str, Any]
+    fork: ForkPoint
     stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
@@ -194,7 +196,7 @@ class Other:
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
-class Following(BackgroundTask):
+class Following(BackgroundTask[FollowStatus]):
     """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: to this gateway's database.
@@ -210,7 +212,7 @@ class Following(BackgroundTask):
         require_same: Callable[[Connection, Connection], None],
         follows: Callable[[], None],
     ) -> None:
-        super().__init__("following", error="", remedy="")
+        super().__init__("following", FollowStatus(error="", remedy=""))
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
@@ -220,11 +222,12 @@ class Following(BackgroundTask):
         self._term = 0
         self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
-    def state(self) -> dict[str, Any]:
+    def state(self) -> FollowStatus:
         under_way = self.under_way()  # first: a task that has ended has left its error
-        return {**asdict(self._progress), **self._state, "under_way": under_way}
+        progress = FollowStatus(**vars(self._progress))
+        return {**progress, **self._state, "under_way": under_way}
 
-    def begin(self, other: Other) -> dict[str, Any]:
+    def begin(self, other: Other) -> FollowStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress.first_error if term == self._term else ""
@@ -259,7 +262,7 @@ class Following(BackgroundTask):
         progress.first_error = ""
         progress.step = ""
 
-    def _failed(self, error: Exception) -> dict[str, Any]:
+    def _failed(self, error: Exception) -> Fields:
         """Log through ``Trouble``, because the agent keeps retrying."""
         if self._abandoned:
             return {}
@@ -281,8 +284,8 @@ class Following(BackgroundTask):
         if any(done.ways[name] == "resume" for name in other.stalled):
             return  # it has not helped
         progress.rejoined = {
-            "ways": done.ways,
-            "reasons": done.reasons,
+            "ways": dict(done.ways),
+            "reasons": list(done.reasons),
             "kept": done.kept,
             "replaced": done.replaced,
             "seconds": round(done.seconds, 3),

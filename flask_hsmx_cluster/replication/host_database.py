@@ -12,7 +12,6 @@ from flask import current_app
 from sqlalchemy import URL, Engine, MetaData
 from sqlalchemy.engine import make_url
 
-from ..config import ConfigVars
 from ..errors import ConfigError
 
 _OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
@@ -127,7 +126,7 @@ def _bind(db: Any) -> str | None:
     if len(binds) > 1:
         raise ConfigError(
             f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
-            f"Set {ConfigVars.DATABASE_URL} to the URL of the shared database, and pass its tables to "
+            "Set HSMX_CLUSTER_DATABASE_URL to the URL of the shared database, and pass its tables to "
             "HSMXCluster: metadata=db.metadatas[...].",
         )
     return next(iter(binds), None)

@@ -9,15 +9,17 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.manager import WorkerManager, problem_status
+from ..agent.config import AgentConfig
+from ..agent.manager import WorkerManager
 from ..agent.scheduler import Periodic
-from ..agent.workers import ReplicatorProcess
+from ..agent.store.store import NodeStore
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..peer.http_client import PeerRoute
@@ -25,14 +27,18 @@ from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence, joined
 from ..settings.model import Settings
-from . import api, peer_replies, preflight
+from . import api, peer_api, preflight, worker_api
 from .alarms import DataChecks
+from .api import CheckResult, DatabaseReport, DataStatus, ExpandedScope
 from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
 from .pair_scope import PairScope
+from .peer_api import PeerDatabaseInfo, PeerForkPoint
 from .preflight import DatabaseFacts
+from .process import ReplicatorProcess
 from .scope import Scope
 from .table_schema import Layout
+from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
 #: A link must have worked this long before the data goes back to it, s.
 SOUND_AFTER_S = 10.0
@@ -66,6 +72,7 @@ MAX_WARM_UP_S = 5.0
 MAX_CONFIRM_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
 LINK_INTERVAL_S = 0.5
+_NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
 
 
 def link_addresses(settings: Settings, node_id: str) -> list[str]:
@@ -129,16 +136,29 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     NOT_READY = logging.WARNING, "The database is not ready yet"
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        worker: ReplicatorProcess,
+        started: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__(worker, started)
         self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         self._rpc = rpc
-        self._peer_facts: dict[str, Any] | None = None
+        self._applied_setup: ReplicatorConfigJson | None = None  # what the replicator has accepted
+        self._report: DatabaseReport = {}
+        self._peer_facts: PeerDatabaseInfo | None = None
+        self._peer_facts_id = ""  # the node that it describes
         self._unseen: ClusterError | None = None
-        declared = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
+        declared = Scope.from_json(config.scope) if config.scope else Scope(())
         self._pair_scope = PairScope(declared, self._still_shared)
-        self._checks = DataChecks(cluster, worker, lambda: self._scope, self._pair_scope.alarms)
+        self._checks = DataChecks(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
         self.registry = self._checks.registry
         self._facts_at = float("-inf")
         self._condition = Condition.SOUND
@@ -148,14 +168,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
         self._retry_at = 0.0
         self._creating = False
-        self._parted = ""  # the verb sent to the replicator since this gateway is outside of a cluster
+        self._parted: type | None = None  # the request sent since this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinks()
         self._strange = Trouble(log, "The other gateway's database is known")
         self._facts_timeout_s = ASK_S
-        rpc.handle("data_facts", lambda _sender, _arguments: self._facts())
-        rpc.handle("data_alarms", self._on_alarms)
-        rpc.handle("data_fork", lambda _sender, _arguments: self._fork())
 
     # -- jobs -------------------------------------------------------------------------------------------------
 
@@ -184,8 +201,18 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")
 
     @provides(api.STATUS)
-    def section(self, snapshot: Snapshot) -> dict[str, Any] | None:
-        return {**self.status(), **snapshot["data"], "quarantine": []} if self.shared else None
+    def section(self, snapshot: Snapshot) -> DataStatus | None:
+        if not self.shared:
+            return None
+        problem = self._problem or self._unseen
+        return {
+            **self._report,
+            "set_up": self._applied_setup is not None,
+            "problem": problem.message if problem else "",
+            "remedy": problem.remedy if problem else "",
+            **snapshot["data"],
+            "quarantine": [],
+        }
 
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
@@ -204,7 +231,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def notice(self) -> bool:
         """Check whether the database has been prepared by now, and return whether it is shared."""
-        if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
+        if not self._worker.shared and database_is_prepared(self._config.state_dir):
             log.info("The database has been prepared and is now shared")
             self._worker.shared = self._reapply_due = True
             for call in self._when_shared:
@@ -227,7 +254,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return result
 
     def _set_up(self) -> str:
-        found = self._credentials()
+        dsn = self._credentials().dsn
         self._ensure_running()
         self._update_scope()
         revision_state = self._cluster.revision_state()
@@ -235,53 +262,64 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             if self._creating:
                 return Sentence("a cluster is being created")
             # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
-            verb = "stand_by" if self._cluster.store.revision_state() is not None else "forget"
-            if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
-                if verb == "forget":
-                    Path(self._cluster.config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
-                self._worker.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
-                self._in_force = self._peer_facts = None
-                self._parted = verb
+            has_left = self._store.revision_state() is None
+            request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
+                worker_api.LeaveCluster if has_left else worker_api.StandBy
+            )
+            if (
+                self._parted is not request_type
+            ):  # perhaps an earlier process left the cluster, and ended before this was done
+                if has_left:
+                    Path(self._config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
+                self._worker.send(request_type(dsn=dsn, node_id=self._cluster.node_id))
+                self._applied_setup = self._peer_facts = None
+                self._parted = request_type
             self._checks.forget()
             return Sentence("not in a cluster")
-        wanted = self._wanted(
-            found.dsn, self._peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id)
-        )
-        if wanted != self._in_force:
-            keep = self._cluster.role() == "active" or self._in_force is None
-            self._parted = ""
-            self._configure(wanted, 60.0, keep_lease=keep)
-            self._worker.ask("check", passive=self._cluster.role() == "passive")
+        wanted = self._wanted(dsn, self._peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id))
+        if wanted != self._applied_setup:
+            keep = self._cluster.role() == "active" or self._applied_setup is None
+            self._parted = None
+            self._send_config(wanted, keep_lease=keep)
+            self._worker.send(worker_api.StartChecks(passive=self._cluster.role() == "passive"))
         elif self._failure is not None:
             if boot_time_s() < self._retry_at:
                 raise self._failure
-            self._configure(wanted, 60.0, keep_lease=True)
-        self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
+            self._send_config(wanted, keep_lease=True)
+        if checked := self._report.get("checks"):
+            self._renew(checked)  # a stalled apply worker must not wait for the next check
         self._restore_publications()
         return Sentence("OK")
 
-    def _configure(self, setup: dict[str, Any], timeout_s: float, **options: Any) -> None:
+    def _ensure_running(self) -> bool:
+        if self._worker.alive():
+            return False
+        self._applied_setup = None
+        return super()._ensure_running()
+
+    def _send_config(self, setup: ReplicatorConfigJson, keep_lease: bool) -> None:
         began = boot_time_s()
         try:
-            super()._configure(setup, timeout_s, **options)
+            self._worker.send(worker_api.SetConfig(setup=setup, keep_lease=keep_lease))
         except ClusterError as error:
             now = boot_time_s()
             self._failure = error
             self._retry_at = now + min(RETRY_FACTOR * (now - began), CHECK_INTERVAL_S)
             raise
+        self._applied_setup = setup
         self._failure = None
 
-    def _renew(self, checked: Mapping[str, Any]) -> None:
+    def _renew(self, checked: CheckResult) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
-        if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
+        if checked.get("renew") and checked["number"] != self._renewed and self._applied_setup is not None:
             self._renewed = checked["number"]
-            self._configure(self._in_force, 60.0, keep_lease=True)
+            self._send_config(self._applied_setup, keep_lease=True)
 
     def _restore_publications(self) -> None:
         """Recreate the publications if somebody has changed them since they were last created."""
-        outgoing = self._shown.get("outgoing")
-        if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._in_force:
-            self._configure(self._in_force, 60.0, keep_lease=True)
+        outgoing = self._report.get("outgoing")
+        if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._applied_setup:
+            self._send_config(self._applied_setup, keep_lease=True)
             self._restored_at = boot_time_s()
 
     @contextmanager
@@ -296,30 +334,30 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         with self._lock:
             self._renew_secrets()
             wanted = self._wanted(self._credentials().dsn, None, [])
-            self._parted = ""
-            self._configure(wanted, 60.0, keep_lease=False)
+            self._parted = None
+            self._send_config(wanted, keep_lease=False)
             self._creating = True  # the job that looks meanwhile finds no cluster yet
         try:
             yield
         finally:
             self._creating = False
 
-    def _wanted(self, dsn: str, peer: dict[str, Any] | None, listen: list[str]) -> dict[str, Any]:
+    def _wanted(self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]) -> ReplicatorConfigJson:
         return {
             "dsn": dsn,
             "node_id": self._cluster.node_id,
-            "name": self._cluster.config.node_name,
+            "name": self._config.node_name,
             "peer": peer,
             "declared": self._scope.to_json(),
             "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after a downgrade
-            "synchronous": self._cluster.config.synchronous,
+            "synchronous": self._config.synchronous,
             "listen": listen,
-            "host_url": self._cluster.config.database_url or "",
+            "host_url": self._config.database_url or "",
             "commit_events": True,
-            "state_dir": str(self._cluster.config.state_dir),
+            "state_dir": str(self._config.state_dir),
         }
 
-    def _peer(self) -> dict[str, Any] | None:
+    def _peer(self) -> PeerDatabaseJson | None:
         """Return what is known of the other gateway's database."""
         cluster = self._cluster
         revision_state = cluster.require_revision_state()
@@ -344,11 +382,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "own_password": self._password(cluster.node_id),
         }
 
-    def _ask_facts(self, peer_id: str) -> dict[str, Any] | None:
-        if self._peer_facts is None or self._peer_facts["node_id"] != peer_id:
+    def _ask_facts(self, peer_id: str) -> PeerDatabaseInfo | None:
+        if self._peer_facts is None or self._peer_facts_id != peer_id:
             try:
-                answer = self._rpc.ask("data_facts", self._facts_timeout_s)
-                self._peer_facts = {**peer_replies.facts(answer), "node_id": peer_id}
+                self._peer_facts = self._rpc.send(peer_api.GetDatabaseInfo(), self._facts_timeout_s)
+                self._peer_facts_id = peer_id
             except ClusterError as error:
                 self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
                 self._peer_facts = None
@@ -365,20 +403,20 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def tend(self) -> str:
         """Run the replicator's periodic work for the role, and fetch its report."""
-        if self._in_force is None:
+        if self._applied_setup is None:
             self._ask_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+        peer = self._heartbeat.snapshot()["peer"]
         role = self._cluster.role()
         try:
             if role == "active":
-                self._worker.ask("tend_active")
+                self._worker.send(worker_api.MaintainActive())
             elif role == "passive":
-                self._worker.ask("tend_passive")
-            self._shown = self._worker.ask("look")
-            self._checks.seen(self._shown, role, peer["role"] if peer else "")
-            self._condition = Condition(self._shown.get("condition", Condition.SOUND))
+                self._worker.send(worker_api.MaintainPassive())
+            self._report = self._worker.send(worker_api.GetReport())
+            self._checks.seen(self._report, role, peer["role"] if peer else "")
+            self._condition = Condition(self._report.get("condition", Condition.SOUND))
             self._unseen = None
         except ClusterError as error:  # the last report is outdated
             self._unseen = error
@@ -386,7 +424,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             raise
         finally:
             self.update_alarms()
-        return Sentence("synchronous") if self._shown["synchronous_standby"] else Sentence("OK")
+        return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
     def _ask_condition(self) -> None:
         """Fetch the database's condition while there is no report. Without an answer the last one stands."""
@@ -394,7 +432,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._condition = Condition.SOUND
         elif self._problem or self._unseen:
             with suppress(ClusterError):
-                reply = self._worker.ask("condition", TEND_INTERVAL_S)
+                reply = self._worker.send(worker_api.GetCondition())
                 self._condition = Condition(reply.get("condition", self._condition))
 
     def is_healthy(self) -> bool:
@@ -404,20 +442,27 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def follow(self) -> str:
         """On the passive gateway: start replication unless it is running."""
-        if self._in_force is None or self._in_force["peer"] is None:
+        if self._applied_setup is None or self._applied_setup["peer"] is None:
             return Sentence("no other gateway")
         if self._cluster.role() != "passive":
             return Sentence("this gateway is not passive")
-        shown = self._shown
+        shown = self._report
         if shown.get("following", {}).get("under_way"):
             return str(shown["following"]["step"])
         if shown.get("follows") and not shown["following"]["error"]:
             return Sentence("replicating")
-        fork = peer_replies.fork(self._rpc.ask("data_fork", 5.0))
+        fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
             return Sentence("the other gateway is not active")
-        self._worker.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
-        self._shown = self._worker.ask("look")
+        point = worker_api.ForkPoint(
+            term=fork["term"],
+            lsn=fork["lsn"],
+            bulk_lsn=fork["bulk_lsn"],
+            own_lsn=fork["own_lsn"],
+            system=fork["system"],
+        )
+        self._worker.send(worker_api.Follow(fork=point))
+        self._report = self._worker.send(worker_api.GetReport())
         return Sentence("starting replication")
 
     def first_steps(self) -> list[Finding]:
@@ -425,28 +470,28 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if not self.notice():
             return []
         deadline = time.monotonic() + FIRST_STEPS_S
-        self._shown = {}  # it may be of a former cluster
+        self._report = {}  # it may be of a former cluster
         while time.monotonic() < deadline:
-            if self._shown.get("follows") or self._shown.get("following", {}).get("tables"):
+            if self._report.get("follows") or self._report.get("following", {}).get("tables"):
                 return []
             time.sleep(FIRST_STEPS_INTERVAL_S)
-        status = self.status()
-        following = status.get("following", {})
-        why = status["problem"] or following.get("error") or following.get("step")
+        problem = self._problem or self._unseen
+        following = self._report.get("following", {})
+        why = (problem and problem.message) or following.get("error") or following.get("step")
         why = why or Sentence("nothing has been copied yet")
         retried = Sentence("The gateway retries automatically. `flask cluster status` shows the progress.")
         return [
             Finding(
                 "not_following",
                 Sentence("The other gateway's data is not replicated to this gateway yet: %(why)s", why=why),
-                status["remedy"] or following.get("remedy") or retried,
+                (problem and problem.remedy) or following.get("remedy") or retried,
                 blocking=False,
             )
         ]
 
     def check(self) -> str:
         """Check the database for effects of a migration, an operator or a full disk."""
-        if self._in_force is None:
+        if self._applied_setup is None:
             return Sentence("not set up yet")
         found = self._checks.run(self._cluster.role())
         with self._lock:
@@ -458,47 +503,42 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def choose_link(self) -> str:
         """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
-        peer = self._in_force["peer"] if self._in_force else None
+        peer = self._applied_setup["peer"] if self._applied_setup else None
         if peer is None:
             return Sentence("no other gateway")
-        paths = self._cluster.heartbeat.snapshot()["paths"]
+        paths = self._heartbeat.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
         addresses = sorted(peer["addresses"], key=lambda address: address in avoided)
         order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
-            self._worker.ask("reach", addresses=order)
+            self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
         return Sentence("via %(address)s", address=order[0])
 
     def compare(self) -> str:
         """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
-        if self._in_force is None or self._in_force["peer"] is None:
+        if self._applied_setup is None or self._applied_setup["peer"] is None:
             self._checks.peer_silent(gone=True)
             return Sentence("no other gateway")
         try:
             if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
                 self._checks.last_sent = alarms
-                self._rpc.ask("data_alarms", 3.0, alarms=alarms)
+                self._rpc.send(peer_api.SendAlarms(alarms=alarms))
             if (now := boot_time_s()) - self._facts_at < FACTS_INTERVAL_S:
                 return Sentence("OK")
             self._facts_at = now
-            facts = peer_replies.facts(self._rpc.ask("data_facts", 3.0))
+            facts = self._rpc.send(peer_api.GetDatabaseInfo())
         except PeerUnavailable as error:
             self._checks.peer_silent()
             return error.message
         self._checks.take_peer_facts(facts)
         with self._lock:
             if self._peer_facts is not None:
-                self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
+                self._peer_facts = facts
         return Sentence("OK")
 
     def proofs(self) -> Iterable[Proof]:
-        revision_state = self._cluster.revision_state()
-        if (
-            not self.shared
-            or revision_state is None
-            or revision_state.applied.settings.peer_of(self._cluster.node_id) is None
-        ):
+        if not self.shared or self._cluster.peer() is None:
             return ()
         return list(self._checks.proofs())
 
@@ -518,30 +558,37 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return None
         node_id = self._cluster.node_id
         links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
+        listen = [str(link.ends[node_id].address.ip) for link in links]
         try:
-            answer = self._ask_unformed("survey", listen=[str(link.ends[node_id].address.ip) for link in links])
-            return DatabaseFacts.from_dict(answer)
+            with self._unconfigured() as (dsn, scope):
+                survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
+            return DatabaseFacts.from_dict(survey)
         except ClusterError as error:
             return preflight.unknown(error)
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return what keeps this gateway's database from being shared."""
-        gateway = preflight.GatewayData(self._cluster.config.node_name, self.survey(settings))
+        gateway = preflight.GatewayData(self._config.node_name, self.survey(settings))
         return list(preflight.check_own(gateway))
 
-    def count_rows(self) -> Any:
+    def count_rows(self) -> dict[str, int] | None:
         """Return the number of rows by shared table; None if the database is not shared.
 
         :raises ClusterError: the database does not answer.
         """
-        return self._ask_unformed("count_rows").get("rows") if self.notice() else None
+        if not self.notice():
+            return None
+        with self._unconfigured() as (dsn, scope):
+            return self._worker.send(worker_api.CountRows(dsn=dsn, scope=scope)).get("rows")
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
         """Return the layouts of the named shared tables.
 
         :raises ClusterError: the database does not answer.
         """
-        return preflight.layouts_from(self._ask_unformed("layouts", names=list(names))["layouts"])
+        with self._unconfigured() as (dsn, scope):
+            reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
+        return preflight.layouts_from(reply["layouts"])
 
     def renew_secrets(self) -> None:
         """Give the database a new certificate and password before joining: a firmware image's are not secret.
@@ -554,15 +601,16 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def _renew_secrets(self) -> None:
         self._ensure_running()
-        path = Path(self._cluster.config.state_dir) / CREDENTIALS
-        self._worker.ask("renew_secrets", dsn=self._credentials().dsn, path=str(path))
+        path = Path(self._config.state_dir) / CREDENTIALS
+        self._worker.send(worker_api.RenewSecrets(dsn=self._credentials().dsn, path=str(path)))
 
-    def _ask_unformed(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Send a request that needs no configuration."""
+    @contextmanager
+    def _unconfigured(self) -> Iterator[tuple[str, str]]:
+        """Keep the replicator running for a request that needs no configuration, and yield its DSN and scope."""
         with self._lock:
             self._ensure_running()
             self._update_scope()
-            return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
+            yield self._credentials().dsn, self._scope.to_json()
 
     # -- the scope --------------------------------------------------------------------------------------------
 
@@ -570,21 +618,25 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _scope(self) -> Scope:
         return self._pair_scope.current
 
-    def expanded_scope(self) -> dict[str, Any]:
+    @handles(api.GetScope)
+    def get_scope(self) -> ExpandedScope:
         """Return this pair's scope as JSON, with the tables that its patterns cover."""
-        return self._ask_unformed("expanded_scope")
+        if not self.notice():
+            raise RequestRefused(_NOT_PREPARED)
+        with self._unconfigured() as (dsn, scope):
+            return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
 
     def _update_scope(self) -> None:
         if self._pair_scope.depends_on_peer:
-            revision_state = self._cluster.store.revision_state()  # a gateway that stays out has not left
+            revision_state = self._store.revision_state()  # a gateway that stays out has not left
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
     def _still_shared(self, peer_id: str) -> list[str]:
         scope = self._pair_scope.declared.to_json()
         dsn = self._credentials().dsn
-        reply = self._worker.ask("still_shared", dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
-        return list(reply["tables"])
+        request = worker_api.ListStillShared(dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
+        return self._worker.send(request)["tables"]
 
     # -- before a requested failover -------------------------------------------------------------------------
 
@@ -595,12 +647,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
         :raises RequestRefused: the peer does not keep up.
         """
-        if self._in_force is None or self._cluster.role() != "active":
+        if self._applied_setup is None or self._cluster.role() != "active":
             return
         deadline = time.monotonic() + MAX_WARM_UP_S
         while True:
             try:
-                answer = self._worker.ask("confirm", MAX_WARM_UP_S, patience_s=MAX_CONFIRM_S)
+                answer = self._worker.send(worker_api.ConfirmWrites(patience_s=MAX_CONFIRM_S), MAX_WARM_UP_S)
             except ClusterError as error:
                 log.warning("The failover proceeds without a test write: %s", error.message)
                 return
@@ -609,7 +661,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             if time.monotonic() > deadline:
                 break
             time.sleep(WARM_UP_INTERVAL_S)
-        peer = self._cluster.require_revision_state().applied.settings.peer_of(self._cluster.node_id)
+        peer = self._cluster.peer()
         name = peer.name if peer else Sentence("The other gateway")
         seconds = f"{answer['took_s']:.2f}"
         slow = Sentence(
@@ -632,17 +684,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     # -- status and the peer's requests -------------------------------------------------------------------------
 
-    def seen(self) -> dict[str, Any]:
+    def last_report(self) -> DatabaseReport:
         """Return the replicator's last report; empty before the first."""
-        return self._shown
-
-    def status(self) -> dict[str, Any]:
-        """Return what the verb ``status`` shows of the data."""
-        return {**self._shown, "set_up": self._in_force is not None, **problem_status(self._problem or self._unseen)}
+        return self._report
 
     def directory(self) -> str:
         """Return PostgreSQL's data directory; "" if it is not known yet."""
-        return str(self._shown.get("directory", ""))
+        return str(self._report.get("directory", ""))
 
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
         """Check that both databases are reachable over the links that will change.
@@ -650,40 +698,41 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         :param routes: by kind of link, with the new addresses.
         :param peer: name of the other gateway.
         """
-        if not routes or self._in_force is None or self._peer_facts is None:
+        if not routes or self._applied_setup is None or self._peer_facts is None:
             return
         yield from preflight.check_port(routes, self._peer_facts["port"], peer)
         own = {kind: PeerRoute(route.local, route.local) for kind, route in routes.items()}
-        yield from preflight.check_port(own, self._facts()["port"], self._cluster.config.node_name)
+        yield from preflight.check_port(own, self.get_database_info()["port"], self._config.node_name)
 
-    def _facts(self) -> dict[str, Any]:
-        found = self._credentials()
-        answer = self._worker.ask("facts", dsn=found.dsn, certificate=found.certificate)
+    @handles(peer_api.GetDatabaseInfo)
+    def get_database_info(self) -> PeerDatabaseInfo:
+        credentials = self._credentials()
+        server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
         self._update_scope()
-        return {**answer, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
+        return {**server, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
 
     def _credentials(self) -> Credentials:
-        found = Credentials.load(Path(self._cluster.config.state_dir) / CREDENTIALS)
+        found = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)
         if found is None:
-            raise RequestRefused(
-                Sentence("This gateway's database has not been prepared."),
-                Sentence("Run `flask cluster database prepare` as root."),
-            )
+            raise RequestRefused(_NOT_PREPARED, Sentence("Run `flask cluster database prepare` as root."))
         return found
 
-    def _on_alarms(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        try:
-            alarms = [peer_replies.alarm(alarm) for alarm in arguments["alarms"][:8]]
-        except (KeyError, TypeError):
-            raise RequestRefused(
-                Sentence("The alarms cannot be read."), Sentence("Check that both gateways run the same firmware.")
-            ) from None
-        self._checks.take_peer_alarms(alarms)
-        return {}
+    @handles(peer_api.SendAlarms)
+    def receive_alarms(self, request: peer_api.SendAlarms) -> None:
+        self._checks.take_peer_alarms(request.alarms)
 
-    def _fork(self) -> dict[str, Any]:
+    @handles(peer_api.GetPeerForkPoint)
+    def get_peer_fork_point(self) -> PeerForkPoint:
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
         self._facts_at = float("-inf")  # the peer may follow with another database
-        return {**self._worker.ask("fork"), "role": role}
+        return {**self._worker.send(worker_api.GetForkPoint()), "role": role}
+
+
+class NoReplication:
+    """Answers in place of the manager if the host's database cannot be replicated."""
+
+    @handles(api.GetScope)
+    def get_scope(self) -> ExpandedScope:
+        raise RequestRefused(_NOT_PREPARED)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc.request import PeerRequest
 from ..sentence import printable_only
@@ -39,7 +39,7 @@ class PeerAlarm(TypedDict):
     """An alarm that the other gateway cannot detect itself. Its receiver shortens it and makes it printable."""
 
     key: _AlarmText
-    severity: Annotated[Literal["warning", "critical"], _read_severity]
+    severity: Annotated[str, _read_severity]
     text: _AlarmText
     remedy: _AlarmText
 

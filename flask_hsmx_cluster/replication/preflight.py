@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Annotated, Any
+from dataclasses import dataclass, replace
+from typing import Annotated, TypedDict
 
 from ..errors import ClusterError, Finding, cause_of
 from ..peer.http_client import PeerRoute
 from ..sentence import Sentence, joined
 from ..values import PortNumber, Text, between, matches, max_length, printable, read
-from .peer_replies import record
 from .scope import MAX_TABLES
 from .table_schema import Layout, differences
+from .worker_api import SurveyJson
 
 #: Disk space that must remain free after the copy, bytes.
 SPARE_BYTES = 256 * 1024 * 1024
@@ -30,16 +30,25 @@ _MAX_FINDINGS = 500
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 _Size = Annotated[int, between(0, 2**62)]
 _Sentence = Annotated[str, printable(1000)]
-_FINDING: Any = record(key=Text, text=_Sentence, remedy=_Sentence, blocking=bool)
-_FACTS = record(
-    port=PortNumber,
-    version=Annotated[int, between(0, 10**7)],
-    system=Annotated[Text, matches("[0-9]+")],
-    tables=Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)],
-    shared_bytes=_Size,
-    free_bytes=_Size | None,
-    findings=list[_FINDING],
-)
+
+
+class _ReportedFinding(TypedDict):
+    key: Text
+    text: _Sentence
+    remedy: _Sentence
+    blocking: bool
+
+
+class _ReportedFacts(TypedDict):
+    """The bounds of the :class:`DatabaseFacts` that the other gateway sends."""
+
+    port: PortNumber
+    version: Annotated[int, between(0, 10**7)]
+    system: Annotated[Text, matches("[0-9]+")]
+    tables: Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)]
+    shared_bytes: _Size
+    free_bytes: _Size | None
+    findings: list[_ReportedFinding]
 
 
 @dataclass(frozen=True)
@@ -62,20 +71,37 @@ class DatabaseFacts:
     free_bytes: int | None
     findings: tuple[Finding, ...] = ()
 
-    def to_dict(self) -> dict[str, Any]:
-        return {**asdict(self), "findings": [finding.as_dict() for finding in self.findings]}
+    def to_dict(self) -> SurveyJson:
+        return SurveyJson(
+            port=self.port,
+            version=self.version,
+            system=self.system,
+            tables={name: list(digests) for name, digests in self.tables.items()},
+            shared_bytes=self.shared_bytes,
+            free_bytes=self.free_bytes,
+            findings=[finding.as_dict() for finding in self.findings],
+        )
 
     @classmethod
-    def from_dict(cls, data: Any) -> DatabaseFacts:
+    def from_dict(cls, data: object) -> DatabaseFacts:
         """Return facts from their dict form.
 
         :raises ValueError: they are malformed.
         """
         try:
-            facts = read(_FACTS, data)
+            facts = read(_ReportedFacts, data)
         except ValueError as error:
             raise ValueError(f"facts of a database are malformed: {error}") from None
-        return cls(**facts | {"findings": tuple(Finding(**entry) for entry in facts["findings"][:_MAX_FINDINGS])})
+        findings = tuple(Finding(**entry) for entry in facts["findings"][:_MAX_FINDINGS])
+        return cls(
+            facts["port"],
+            facts["version"],
+            facts["system"],
+            facts["tables"],
+            facts["shared_bytes"],
+            facts["free_bytes"],
+            findings,
+        )
 
 
 def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | None:
@@ -234,7 +260,7 @@ def listed(names: Sequence[str] | set[str]) -> str:
     return Sentence("%(names)s and %(n)s more", names=shown, n=more) if more > 0 else shown
 
 
-def layouts_from(data: Any) -> dict[str, Layout]:
+def layouts_from(data: object) -> dict[str, Layout]:
     """Parse the peer's table layouts, by name.
 
     :raises ValueError: they are malformed.

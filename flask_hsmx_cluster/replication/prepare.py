@@ -7,9 +7,9 @@ import secrets
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 import psycopg
 from psycopg import sql
@@ -86,6 +86,18 @@ class Change:
     restart: bool = False
 
 
+class ChangeJson(TypedDict):
+    what: str
+    before: str
+    after: str
+    restart: bool
+
+
+class PreparationJson(TypedDict):
+    changes: list[ChangeJson]
+    restart: bool
+
+
 @dataclass(frozen=True)
 class Preparation:
     """The result of :func:`prepare`. ``restart`` also covers changes still pending from earlier runs."""
@@ -94,9 +106,9 @@ class Preparation:
     restart: bool
     credentials: Credentials = field(repr=False)
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> PreparationJson:
         """Serialise for ``--json``, without the credentials."""
-        return {"changes": [asdict(change) for change in self.changes], "restart": self.restart}
+        return {"changes": [ChangeJson(**vars(change)) for change in self.changes], "restart": self.restart}
 
 
 def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> Preparation:
@@ -403,7 +415,7 @@ def _login(connection: Connection, database: str, stored: Credentials | None, ch
     return make_conninfo(**base, password=password)
 
 
-def _same(dsn: str, base: dict[str, Any]) -> bool:
+def _same(dsn: str, base: Mapping[str, object]) -> bool:
     try:
         found = psycopg.conninfo.conninfo_to_dict(dsn)
     except psycopg.Error:
@@ -422,6 +434,12 @@ def _works(dsn: str) -> bool:
 # ---- unprepare ----
 
 
+class RemovalJson(TypedDict):
+    removed: list[str]
+    kept: list[str]
+    restart: bool
+
+
 @dataclass(frozen=True)
 class Removal:
     """The result of :func:`unprepare`.
@@ -434,9 +452,9 @@ class Removal:
     kept: tuple[str, ...]
     restart: bool
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> RemovalJson:
         """Serialise for ``--json``."""
-        return asdict(self)
+        return RemovalJson(removed=list(self.removed), kept=list(self.kept), restart=self.restart)
 
 
 def unprepare(connection: Connection) -> Removal:

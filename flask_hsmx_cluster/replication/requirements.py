@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from ..errors import Finding, blocking_first, cause_of
 from ..sentence import Sentence
@@ -17,6 +17,7 @@ from .access import checked_addresses, present_access
 from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
+from .worker_api import SurveyJson
 
 MIN_VERSION = 15
 #: The newest major version that the tests have run on.
@@ -404,7 +405,7 @@ def _listen_on(address: Address) -> str:
     )
 
 
-def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[str, Any]:
+def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> SurveyJson:
     """Describe the database for the peer before forming a cluster: identity, shared tables and findings.
 
     :param listen: local link addresses.
@@ -435,7 +436,13 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
     }
 
 
-def _identity(connection: Connection) -> dict[str, Any]:
+class _ServerIdentity(TypedDict):
+    port: int
+    version: int
+    system: str
+
+
+def _identity(connection: Connection) -> _ServerIdentity:
     with failures(Sentence("PostgreSQL's version cannot be read")):
         system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
         return {

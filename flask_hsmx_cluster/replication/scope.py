@@ -26,11 +26,11 @@ import json
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Literal, TypeVar, get_args
 
 from ..errors import ConfigError, Finding
 from ..sentence import keys_in, restored
-from ..values import OMIT_DEFAULT, REQUIRED, Json, max_length, read, write
+from ..values import OMIT_DEFAULT, REQUIRED, max_length, read, write
 
 Kind = Literal["shared", "bulk", "local"]
 
@@ -58,6 +58,7 @@ _TOKEN = re.compile(
     re.VERBOSE,
 )
 _WORDS = {"and", "or", "not", "in", "is", "null", "true", "false"}
+_Value = TypeVar("_Value")
 
 
 @dataclass(frozen=True)
@@ -122,7 +123,7 @@ class TableScope:
                 return other if column == first else first
         return column
 
-    def as_peer_sees(self, row: Mapping[str, Any]) -> Json:
+    def as_peer_sees(self, row: Mapping[str, _Value]) -> dict[str, _Value]:
         """Return a row of one gateway, by column, as the peer stores it."""
         return {self.swapped(column): value for column, value in row.items()}
 
@@ -265,7 +266,7 @@ class Scope:
             ) from None
 
 
-def digest(data: Any) -> str:
+def digest(data: object) -> str:
     """Return a digest of JSON data, 12 hex digits."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()[:12]
 

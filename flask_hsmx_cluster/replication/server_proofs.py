@@ -2,38 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..readiness import Proof
 from ..sentence import Sentence
+from .api import AuditObservation, CommitObservation
 from .manager import ReplicationManager
 
 #: The audit runs every 15 s. Its result counts for this long, s.
 AUDIT_MAX_AGE_S = 45.0
+_NO_COMMIT = CommitObservation(synchronous=False, waited=None, observed_at=None)
+_NO_AUDIT = AuditObservation(problem="", observed_at=None)
 
 
 class ServerProofs(Manager):
     """The active gateway proves that commits wait. The passive one proves that its server could take them over."""
 
-    def __init__(self, cluster: Cluster, replication: ReplicationManager) -> None:
+    def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
+        self._synchronous = synchronous
         self._cluster = cluster
         self._replication = replication
 
     def proofs(self) -> Iterator[Proof]:
         if not self._replication.shared:
             return
-        report = self._replication.seen()
+        report = self._replication.last_report()
         role = self._cluster.role()
-        if role == "active" and self._cluster.config.synchronous:
-            yield commits_wait(report.get("commit", {}))
+        if role == "active" and self._synchronous:
+            yield commits_wait(report.get("commit", _NO_COMMIT))
         elif role == "passive":
-            yield server_is_fit(report.get("audit", {}), report.get("commit", {}))
+            yield server_is_fit(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
 
 
-def commits_wait(commit: Mapping[str, Any]) -> Proof:
+def commits_wait(commit: CommitObservation) -> Proof:
     """Return the proof of synchronous commits, given the last test commit."""
     waited = commit.get("waited") is True and commit["synchronous"]
     text = (
@@ -44,13 +47,15 @@ def commits_wait(commit: Mapping[str, Any]) -> Proof:
     return Proof("database_commits", Sentence("Synchronous commits"), waited, text, commit.get("observed_at"))
 
 
-def server_is_fit(audit: Mapping[str, Any], commit: Mapping[str, Any]) -> Proof:
+def server_is_fit(audit: AuditObservation, commit: CommitObservation) -> Proof:
     """Return the proof that the server would accept writes after a takeover, given the last audit and test commit."""
     key = "database_server"
     subject = Sentence("Database server")
     if audit.get("problem"):
         return Proof(key, subject, False, audit["problem"], audit["observed_at"], AUDIT_MAX_AGE_S)
-    if audit.get("observed_at") is None or commit.get("observed_at") is None:
+    audited_at = audit.get("observed_at")
+    committed_at = commit.get("observed_at")
+    if audited_at is None or committed_at is None:
         return Proof(key, subject, False, Sentence("The database server has not been checked yet."))
     released = not commit["waited"] and not commit["synchronous"]
     text = (
@@ -58,4 +63,4 @@ def server_is_fit(audit: Mapping[str, Any], commit: Mapping[str, Any]) -> Proof:
         if released
         else Sentence("Commits on the passive gateway wait for a standby.")
     )
-    return Proof(key, subject, released, text, min(audit["observed_at"], commit["observed_at"]), AUDIT_MAX_AGE_S)
+    return Proof(key, subject, released, text, min(audited_at, committed_at), AUDIT_MAX_AGE_S)

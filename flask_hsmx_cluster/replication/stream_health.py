@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from ..alarms import Alarm
 from ..errors import Finding
 from ..readiness import Proof
 from ..sentence import Sentence
+from .api import DatabaseReport, DeliveryStatus, OutgoingStatus
 from .names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
+_Key = TypeVar("_Key")
 #: A stream is proven if the peer has applied everything that is older than this, s.
 MAX_LAG_S: Final = 5.0
 #: Delay of the alarm that a stream is behind, s. A large transaction takes less.
@@ -68,12 +70,18 @@ class StreamReport:
     findings: tuple[Finding, ...]
     tables_digest: int = 0
 
-    def as_dict(self) -> dict[str, Any]:
-        deliveries = [vars(delivery) for delivery in self.deliveries]
-        return {**vars(self), "deliveries": deliveries, "findings": [finding.as_dict() for finding in self.findings]}
+    def as_dict(self) -> OutgoingStatus:
+        return OutgoingStatus(
+            observed_at=self.observed_at,
+            writable=self.writable,
+            deliveries=[DeliveryStatus(**vars(delivery)) for delivery in self.deliveries],
+            altered=list(self.altered),
+            findings=[finding.as_dict() for finding in self.findings],
+            tables_digest=self.tables_digest,
+        )
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> StreamReport:
+    def from_dict(cls, data: OutgoingStatus) -> StreamReport:
         deliveries = tuple(Delivery(**delivery) for delivery in data["deliveries"])
         findings = tuple(Finding(**finding) for finding in data["findings"])
         altered = tuple(data["altered"])
@@ -81,7 +89,7 @@ class StreamReport:
 
 
 class StreamHealth:
-    """The state of the streams on this gateway, from the replicator's replies to ``look``."""
+    """The state of the streams on this gateway, from the replicator's reports."""
 
     def __init__(self) -> None:
         self.report: StreamReport | None = None
@@ -90,7 +98,7 @@ class StreamHealth:
         self._behind_since: dict[str, float] = {}
         self._blocked_since: dict[tuple[str, int], float] = {}  # by subscription and blocking process
 
-    def update(self, reply: Mapping[str, Any], role: str, peer_role: str) -> None:
+    def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
         """Take the replicator's reply, with the roles at that time."""
         self._role = role
         self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
@@ -164,7 +172,7 @@ class StreamHealth:
                 ),
             )
 
-    def _lasting(self, since: Mapping[Any, float], delay_s: float) -> list[Any]:
+    def _lasting(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
         report = self.report
         return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import copy_context
-from typing import Any
+from copy import copy
+from typing import Generic, TypedDict, TypeVar
 
 from ..errors import ClusterError, cause_of
 from ..linux.clock import wall_time
@@ -16,58 +17,74 @@ from ..sentence import Sentence
 log = logging.getLogger(__name__)
 #: An earlier estimate of the remaining time would be unreliable, s.
 ESTIMATE_AFTER_S = 1.0
+State = TypeVar("State", bound=Mapping[str, object])
+#: Some fields of a task's state, which replace the present ones.
+Fields = Mapping[str, object]
 
 
-class BackgroundTask:
+class Failure(TypedDict):
+    error: str
+    remedy: str
+
+
+class BackgroundTask(Generic[State]):
     """Runs one operation at a time. The state is replaced as a whole, so readers need no lock.
 
     :param idle: the state before the first run. It defines which fields the task reports. Of these, ``under_way``,
         ``began_at``, ``ended_at``, ``error`` and ``remedy`` are maintained here.
     """
 
-    def __init__(self, name: str, **idle: Any) -> None:
+    def __init__(self, name: str, idle: State) -> None:
         self._name = name
         self._thread = threading.Thread()
         self._state = self._idle = idle
         self._began = 0.0
 
-    def state(self) -> dict[str, Any]:
+    def state(self) -> State:
         """Return the progress of the current run, or the outcome of the last one."""
-        return dict(self._state)
+        return _replace_fields(self._state, {})
 
     def under_way(self) -> bool:
         return self._thread.is_alive()
 
-    def _start(self, work: Callable[[], dict[str, Any] | None], **fields: Any) -> None:
+    def _start(self, work: Callable[[], Fields | None], **fields: object) -> None:
         """Start ``work``, unless a run is under way. It may return fields for the final state."""
         if not self.under_way():
             self._began = time.monotonic()
-            self._update(**self._idle | {"under_way": True, "began_at": wall_time("seconds")} | fields)
+            self._update(**{**self._idle, "under_way": True, "began_at": wall_time("seconds"), **fields})
             run = copy_context().run  # so that the task's events name the user who started it
             self._thread = threading.Thread(target=run, args=(self._run, work), name=self._name, daemon=True)
             self._thread.start()
 
-    def _run(self, work: Callable[[], dict[str, Any] | None]) -> None:
+    def _run(self, work: Callable[[], Fields | None]) -> None:
         try:
             outcome = work() or {}
         except Exception as error:
             outcome = self._failed(error)
         self._finish(**outcome)
 
-    def _failed(self, error: Exception) -> dict[str, Any]:
+    def _failed(self, error: Exception) -> Fields:
         if not isinstance(error, ClusterError):
             log.error("The background task %s failed", self._name, exc_info=error)
         return outcome_of(error)
 
-    def _finish(self, **outcome: Any) -> None:
+    def _finish(self, **outcome: object) -> None:
         self._update(**outcome, under_way=False, ended_at=wall_time("seconds"), progress=None, left_s=None)
 
-    def _update(self, **fields: Any) -> None:
-        self._state = {name: fields.get(name, value) for name, value in self._state.items()}
+    def _update(self, **fields: object) -> None:
+        self._state = _replace_fields(self._state, fields)
 
     def _left_s(self, done: int, total: int) -> float | None:
         took_s = time.monotonic() - self._began
         return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_AFTER_S else None
+
+
+def _replace_fields(state: State, fields: Fields) -> State:
+    """Return a copy of a state with new values. Fields that it does not have are ignored."""
+    copied = copy(state)
+    assert isinstance(copied, dict)  # a TypedDict
+    copied.update((name, fields[name]) for name in state if name in fields)
+    return copied
 
 
 def explained(error: Exception) -> ClusterError:
@@ -82,7 +99,7 @@ def explained(error: Exception) -> ClusterError:
     )
 
 
-def outcome_of(error: Exception) -> dict[str, Any]:
+def outcome_of(error: Exception) -> Failure:
     """Return the state of a task that has failed."""
     found = explained(error)
     return {"error": found.message, "remedy": found.remedy}

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Literal
 
-from ..values import Json
+from .api import ComparisonResult, TableComparison
 
 #: ``unknown``: no difference was found, but not every row could be compared.
 Verdict = Literal["equal", "different", "unknown"]
 
 
-def table_verdict(table: Json) -> Verdict:
+def table_verdict(table: TableComparison) -> Verdict:
     """Return the verdict on one table of a result."""
     if table["equal"]:
         return "equal"
     return "different" if table["differing"] or table.get("differing_rows") else "unknown"
 
 
-def overall_verdict(result: Json) -> Verdict:
+def overall_verdict(result: ComparisonResult) -> Verdict:
     """Return the verdict on all tables."""
     if result["equal"]:
         return "equal"

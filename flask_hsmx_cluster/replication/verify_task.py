@@ -8,22 +8,21 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
-from typing import Any, Final, Literal, get_args
+from typing import Final, get_args
 
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
-from ..values import Json
 from . import repair
+from .api import Comparison, ComparisonMode, ComparisonResult, TableComparison
 from .connections import Connection, DatabaseFailure
 from .names import FOLLOWING
 from .scope import Scope
-from .task import BackgroundTask
+from .task import BackgroundTask, Fields
 from .verdict import overall_verdict, table_verdict
 from .verify import Replicas, VerifyProgress, VerifyResult, verify
 
-#: Who waits for a run, by rank. Nobody waits for a scheduled comparison.
-Mode = Literal["scheduled", "requested", "repair"]
-MODES: Final = get_args(Mode)
+#: By rank.
+MODES: Final = get_args(ComparisonMode)
 #: Opens a connection with an application name.
 Opener = Callable[[str], Connection]
 SESSION_NAME: Final = "hsmx_cluster verify"
@@ -47,15 +46,11 @@ class _Superseded(Exception):
     """A request has replaced the comparison that was under way."""
 
 
-class Verifying(BackgroundTask):
-    """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago.
-
-    Its state also has the ``mode``, the ``repaired`` tables, and the boot time ``ended_s`` that identifies a result.
-    """
+class Verifying(BackgroundTask[Comparison]):
+    """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago."""
 
     def __init__(self) -> None:
-        super().__init__(
-            "verify",
+        idle = Comparison(
             under_way=False,
             mode="requested",
             error="",
@@ -67,14 +62,17 @@ class Verifying(BackgroundTask):
             result=None,
             repaired=None,
         )
+        super().__init__("verify", idle)
         self._lock = threading.RLock()  # a request changes the state too
         self._superseded = threading.Event()
         self._working_since = 0.0
 
-    def begin(self, active: Opener, passive: Opener, scope: Scope, passive_id: str, mode: Mode = "requested") -> Json:
+    def begin(
+        self, active: Opener, passive: Opener, scope: Scope, passive_id: str, mode: ComparisonMode = "requested"
+    ) -> Comparison:
         """Start a run. One that is under way starts again if this mode ranks higher, and otherwise goes on."""
 
-        def work() -> Json:
+        def work() -> Fields:
             with self._lock:
                 repairs = self._state["mode"] == "repair"
                 self._superseded.clear()
@@ -93,7 +91,7 @@ class Verifying(BackgroundTask):
                 self._superseded.set()
             return self.state()
 
-    def _run(self, work: Callable[[], Json | None]) -> None:
+    def _run(self, work: Callable[[], Fields | None]) -> None:
         while True:
             try:
                 outcome = work() or {}
@@ -105,7 +103,7 @@ class Verifying(BackgroundTask):
                 if not self._superseded.is_set():
                     return self._finish(**outcome, ended_s=boot_time_s())
 
-    def _update(self, **fields: Any) -> None:
+    def _update(self, **fields: object) -> None:
         with self._lock:
             super()._update(**fields)
 
@@ -149,16 +147,16 @@ def _session(open_database: Opener, name: str, subject: str, remedy: str) -> Ite
         raise DatabaseFailure(joined([subject, error.message], ": "), remedy) from None
 
 
-def result_as_json(result: VerifyResult) -> Json:
+def result_as_json(result: VerifyResult) -> ComparisonResult:
     """Return a result in a form that fits into a message between the gateways."""
-    tables = []
+    tables: list[TableComparison] = []
     bytes_left = KEYS_BYTES
     for table in result.tables:
         keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in table.differing[:KEYS_SHOWN]]
         while keys and len(json.dumps(keys)) > bytes_left:
             keys.pop()
         bytes_left -= len(json.dumps(keys)) if keys else 0
-        entry = {
+        entry: TableComparison = {
             "table": table.table,
             "rows": table.rows,
             "equal": table.equal,
@@ -170,5 +168,5 @@ def result_as_json(result: VerifyResult) -> Json:
             "problem": table.problem,
         }
         tables.append({**entry, "verdict": table_verdict(entry)})
-    summary = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
+    summary: ComparisonResult = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
     return {**summary, "verdict": overall_verdict(summary)}

@@ -150,7 +150,7 @@ class ConfigureResult(TypedDict):
     writable: bool
 
 
-class Configure(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
+class SetConfig(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
     """Create or update our schema, publications, write fence, slots and the peer's access.
 
     :ivar keep_lease: this gateway may be active, so a lease that is still valid is kept. Else nobody may write.

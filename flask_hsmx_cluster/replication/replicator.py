@@ -1,0 +1,549 @@
+"""Operates this gateway's PostgreSQL for the agent, with one connection per thread."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from ..core.rpc import worker_api as failover_api
+from ..core.rpc.dispatch import handles
+from ..errors import Finding, RequestRefused
+from ..linux.clock import boot_time_s
+from ..sentence import Sentence
+from . import (
+    access,
+    checks,
+    commit_mode,
+    follow,
+    identity,
+    owner_rights,
+    promotion,
+    schema,
+    subscriptions,
+    table_checks,
+    timelines,
+    worker_api,
+    write_fence,
+)
+from .api import Comparison, DatabaseReport, FollowStatus, SubscriptionStatus
+from .audit import ServerAudit
+from .checks import Checking
+from .commit_control import CommitControl
+from .commit_mode import FlushControl, FollowerMonitor
+from .condition import FINDINGS
+from .config import PeerDatabase, ReplicatorConfig, config_from
+from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
+from .continuity import Continuity
+from .follow import Following, Other
+from .migration.database import Migrator
+from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
+from .prepare import bring_up_to_date, move_certificate
+from .quarantine import archived_copies
+from .quarantine import store as quarantine_store
+from .quarantine.applying import Applying
+from .quarantine.view import QuarantineView
+from .requirements import not_listening
+from .scope import Scope, mirror_trigger_sql
+from .sequences import Sequences
+from .stream_monitor import StreamMonitor
+from .subscriptions import ApplyStalls, Launcher
+from .verify_task import Verifying
+
+#: A demotion terminates sessions whose transactions are still open after this time, s.
+DEMOTE_TIMEOUT_S = 0.0
+#: How long a background task may take to end, s. One that waits for the peer has lost its own session by then.
+STOP_FOLLOWING_S = 1.0
+
+
+class Replicator:
+    """Manages this gateway's database for the agent."""
+
+    def __init__(self) -> None:
+        self._setup: ReplicatorConfig | None = None
+        self._declared = Scope(())
+        self._connections = threading.local()
+        self._generation = 0
+        self._sequences: Sequences | None = None
+        self._promoting = threading.Lock()
+        self._promoter: Connection | None = None
+        self._numbered = False
+        self._numbering = threading.Lock()
+        self._given_up = False  #: writes are fenced, and no commit is still waiting
+        self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
+        self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
+        self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
+        self._stalls = ApplyStalls()
+        self._stalled = False
+        self._read_only: list[Finding] = []  #: why the last promotion failed
+        self.continuity = Continuity()
+        self.commits = CommitControl(self._open)
+        self.audit = ServerAudit(self._open, self._open_peer_as_follower, self.continuity)
+        self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
+        self.outgoing = StreamMonitor()
+        self.verifying = Verifying()
+        self._flush_control = FlushControl(
+            self._open,
+            lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
+            lambda: [
+                subscriptions.slot_of(name, self.setup.node_id)
+                for name in subscriptions.subscriptions(self.setup.scope)
+            ],
+            lambda: self.setup.peer_id,
+        )
+        self._launcher = Launcher(lambda: self._open_peer("hsmx_cluster launcher"))
+        self.following = Following(
+            lambda: self._open(FOLLOWING),
+            lambda: self.setup.scope,
+            self._require_same,
+            self._on_following,
+        )
+        self.checking = Checking(lambda: self._open(FOLLOWING))
+        self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
+        self.quarantine = QuarantineView(self.connection, lambda: self.setup)
+        self.applying = Applying(self._open, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine"))
+
+    # -- set-up -----------------------------------------------------------------------------------------------
+
+    @handles(worker_api.SetConfig)
+    def set_config(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
+        return self.configure(config_from(request.setup), request.keep_lease)
+
+    def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> worker_api.ConfigureResult:
+        """Bring the database in line with a configuration; see :class:`.SetConfig`."""
+        self.audit.suspend()
+        self.continuity.inspect(setup)
+        self._setup = setup
+        self._generation += 1
+        self._forget_promoter()
+        connection = self.connection()
+        # A recreated node store means a new identity. The slots and positions here belong to the old one.
+        former = schema.node_id(connection), schema.peer_id(connection)
+        if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
+            self._part(connection)
+        bring_up_to_date(connection)
+        schema.install(connection, setup.node_id, setup.peer_id)
+        self.migrator.load(connection)
+        self._declared = setup.scope
+        setup = self._setup = replace(setup, scope=table_checks.present_scope(connection, setup.scope))
+        if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
+            self._demote(connection, end_writes=True)
+        subscriptions.publish(connection, setup.scope)
+        access.grant_apply(connection)  # of tables and partitions that were made meanwhile, too
+        for statement in mirror_trigger_sql(setup.scope):
+            connection.execute(statement.encode())
+        write_fence.arm(connection, setup.scope)
+        if setup.peer is None:  # the next peer shares no history with this database
+            connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
+        self.continuity.bind(connection, setup)
+        if setup.peer is not None:
+            self._admit(connection, setup.peer)
+            subscriptions.make_first_slots(connection, setup.scope, setup.peer_id)
+        self._sequences = Sequences(connection, setup.scope)
+        self.audit.resume(connection, setup, self._declared)
+        return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
+
+    def share_present_tables(self, force: bool = False) -> None:
+        """Configure again if a migration has changed the shared tables."""
+        if force or table_checks.present_scope(self.connection(), self._declared) != self.setup.scope:
+            self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
+
+    def _on_following(self) -> None:
+        self._flush_control.ensure_running(restart=True)
+        self.audit.wake()  # for its census of the rows that have arrived
+
+    def _forget_promoter(self) -> None:
+        with self._promoting:
+            if self._promoter is not None:
+                self._promoter.close()
+                self._promoter = None
+
+    def _admit(self, connection: Connection, peer: PeerDatabase) -> None:
+        """Grant the peer access, and pin its certificate."""
+        access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
+        access.grant_shared(connection)
+        if peer.certificate:
+            self._pinned = (access.pin_certificate(connection, peer.certificate), access.pin_here(peer.certificate))
+            self._reach_by(peer, peer.addresses)
+
+    def _reach_by(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
+        self._peer_dsn, self._peer_here = (
+            access.peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
+        )
+
+    @handles(worker_api.OrderPeerAddresses)
+    def order_peer_addresses(self, request: worker_api.OrderPeerAddresses) -> worker_api.ChangedSubscriptions:
+        peer = self.setup.peer
+        if (
+            peer is None
+            or not self._peer_dsn
+            or set(request.addresses) != set(peer.addresses)
+            or self.following.under_way()
+        ):
+            return {"changed": []}
+        self._reach_by(peer, request.addresses)
+        if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
+            self._flush_control.ensure_running(restart=True)
+        return {"changed": changed}
+
+    def _part(self, connection: Connection) -> None:
+        """Remove the former peer's subscriptions, slots and access."""
+        self.commits.request(connection, False)
+        self._stop_following(connection)
+        subscriptions.forget_subscriptions(connection)
+        subscriptions.drop_all_slots(connection)
+        access.drop_access(connection)
+        self._peer_dsn = self._peer_here = ""
+
+    def _stop_following(self, connection: Connection) -> None:
+        """End the background tasks that follow the peer. One that has just begun may have no session yet."""
+        deadline = time.monotonic() + STOP_FOLLOWING_S
+        promotion.end_following(connection)
+        while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
+            time.sleep(STOP_FOLLOWING_S / 50)
+            promotion.end_following(connection)
+
+    @handles(worker_api.StandBy)
+    def stand_by(self, request: worker_api.StandBy) -> None:
+        self.audit.suspend()
+        self.commits.suspend()
+        with connect(request.dsn) as connection:
+            if schema.node_id(connection) == request.node_id:
+                promotion.demote(connection, DEMOTE_TIMEOUT_S)
+                self._stop_following(connection)
+                subscriptions.disable(connection)
+
+    @handles(worker_api.LeaveCluster)
+    def leave_cluster(self, request: worker_api.LeaveCluster) -> None:
+        """Objects of another node (a cloned disk) stay, because they may hold a quarantine."""
+        self.audit.suspend()
+        self.continuity.release()
+        with connect(request.dsn) as login:
+            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other set-up
+                move_certificate(login)
+            if schema.node_id(login) != request.node_id:
+                return
+        self._setup = self._setup or ReplicatorConfig(request.dsn, request.node_id, None, Scope(()))
+        connection = self.connection()
+        self._part(connection)
+        self.commits.suspend()
+        with failures(Sentence("The commit mode cannot be set")):
+            commit_mode.set_name(connection, "")  # nobody ends waits from now on
+        write_fence.disarm(connection)
+        follow.repair(connection, self._open)
+        with connection.transaction():
+            if quarantine_store.waiting(connection):
+                owner_rights.install(connection)  # the schema may still be an older version's
+                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))
+            subscriptions.unpublish(connection)
+            schema.remove(connection)
+        self._forget_promoter()
+        self.following.abandon()
+        self._sequences = None
+        self._numbered = False  # the next cluster's table knows nothing of this run
+
+    @handles(worker_api.StartChecks)
+    def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckNumber:
+        if self.migrator.running:
+            return {"number": self.checking.state()["number"]}
+        setup = self.setup
+        peer_name = setup.peer.name if setup.peer else ""
+        gateway = checks.CheckedGateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
+        return {"number": self.checking.begin(gateway, self._peer_here if request.passive else "")}
+
+    def _require_same(self, connection: Connection, peer: Connection) -> None:
+        assert self.setup.peer is not None
+        checks.require_same(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
+
+    @property
+    def setup(self) -> ReplicatorConfig:
+        if self._setup is None:
+            raise RequestRefused(Sentence("Replication is not set up yet."), Sentence("Try again in a moment."))
+        return self._setup
+
+    def connection(self) -> Connection:
+        """Return this thread's connection. It is reopened after a loss or a configuration change."""
+        kept = self._connections
+        if getattr(kept, "generation", None) != self._generation or kept.connection.closed:
+            if getattr(kept, "connection", None) is not None:
+                kept.connection.close()
+            kept.connection = self._open()
+            kept.generation = self._generation
+        connection: Connection = kept.connection
+        return connection
+
+    def close(self) -> None:
+        """Close the present thread's connection and the promoter's."""
+        self.connection().close()
+        self._forget_promoter()
+
+    def _open(self, name: str = "hsmx_cluster agent") -> Connection:
+        return self.continuity.connect(self.setup.dsn, name)
+
+    def _open_peer(self, name: str) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, name)
+
+    def _open_peer_as_follower(self) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, "hsmx_cluster audit", replication="database")
+
+    def _require_peer(self) -> None:
+        if not self._peer_here:
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
+
+    # -- the failover path -------------------------------------------------------------------------------------
+
+    @handles(failover_api.Promote)
+    def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
+        with self._promoting:
+            connection = self._warm_connection()
+            sequences = self._sequences or Sequences(connection, self.setup.scope)
+            try:
+                fork = promotion.promote(connection, sequences, request.term, request.until_s, self._applied)
+            except DatabaseFailure as error:
+                text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
+                self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
+                raise
+            self._applied = {}
+            self._given_up = False
+            self._read_only = []
+        return {"term": request.term, "lsn": fork.lsn}
+
+    @handles(failover_api.GetCommitMode)
+    def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
+        """Return whether commits are told to wait. A new replicator reads that from PostgreSQL's configuration."""
+        with self._promoting:  # a new connection would take processor time from the first writes
+            return {"term": request.term, "synchronous": self.commits.adopt(self._warm_connection())}
+
+    def _warm_connection(self) -> Connection:
+        return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
+
+    def _warm_up(self, sequences: Sequences) -> None:
+        """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
+        with self._promoting:
+            if self._promoter is None or self._promoter.closed:
+                self._promoter = self._open()
+            if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
+                promotion.warm_up(self._promoter, sequences)
+
+    @handles(failover_api.RenewWriteLease)
+    def renew_write_lease(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
+        """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
+        if write_fence.renew(self.connection(), request.term, request.until_s):
+            promotion.warm_up_handover(self.connection())
+            return {"renewed": True}
+        self.continuity.continue_if_due(self.connection(), self.setup)
+        self._number()  # before any write, so that the peer can detect a restored server
+        promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
+        mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
+        return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
+
+    @handles(failover_api.ExtendWriteLease)
+    def extend_write_lease(self, request: failover_api.ExtendWriteLease) -> failover_api.LeaseExtension:
+        return {"kept": write_fence.renew(self.connection(), request.term, request.until_s)}
+
+    @handles(failover_api.StopWrites)
+    def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
+        until = time.monotonic() + request.within_s
+        self.commits.suspend()
+        self._given_up = promotion.give_up(self.connection(), request.patience_s)
+        if self._sequences is not None and not self._sequences.all_visible:
+            self._sequences.now(self.connection()).tell(self.connection())
+        return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic(), request.bulk)}
+
+    @handles(worker_api.ConfirmWrites)
+    def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.Confirmation:
+        began = time.monotonic()
+        ok = self._confirmed(request.patience_s, bulk=True)
+        took_s = time.monotonic() - began
+        return {
+            "confirmed": ok,
+            "took_s": took_s,
+            "writable": fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"),
+        }
+
+    def _confirmed(self, patience_s: float, bulk: bool) -> bool:
+        slot = subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id)
+        bulk_slot = None
+        if bulk and subscriptions.has_bulk(self.setup.scope):
+            bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, self.setup.peer_id)
+        return promotion.confirmed(self.connection(), slot, patience_s, bulk_slot)
+
+    @handles(failover_api.Demote)
+    def demote(self) -> None:
+        self.continuity.end_wait()
+        self._demote(self.connection(), end_writes=not self._given_up)
+
+    def _demote(self, connection: Connection, end_writes: bool) -> None:
+        if end_writes:
+            self.commits.suspend()
+            promotion.end_writes(connection, DEMOTE_TIMEOUT_S)
+        self.commits.request(connection, False)
+
+    @handles(failover_api.SetSynchronous)
+    def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
+        if request.on:  # the peer must get this run's number before any synchronous write
+            self._number()
+        self.commits.request(self.connection(), request.on)
+        return {"on": request.on}
+
+    def _number(self) -> None:
+        """Give this run, and each server start within it, a number that is replicated to the peer."""
+        with self._numbering:
+            if not self._numbered or not timelines.numbered(self.connection()):
+                timelines.number(self.connection(), self.setup.node_id)
+                self._numbered = True
+
+    # -- periodic work -----------------------------------------------------------------------------------------
+
+    @handles(worker_api.MaintainActive)
+    def maintain_active(self) -> None:
+        connection = self.connection()
+        setup = self.setup
+        if not promotion.settle(connection, setup.scope, setup.peer_id):
+            return
+        self._number()
+        if self._sequences is not None:
+            self._sequences = self._sequences.now(connection)
+            self._sequences.tell(connection)
+        connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
+
+    @handles(worker_api.MaintainPassive)
+    def maintain_passive(self) -> worker_api.SubscriptionList:
+        connection = self.connection()
+        setup = self.setup
+        timelines.begin(connection)
+        self._read_only = []
+        if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
+            self.demote()  # the server missed its demotion; commits would wait indefinitely
+        if self._sequences is not None and not self.migrator.admits_sessions:
+            self._sequences = self._sequences.now(connection)
+            self._warm_up(self._sequences)
+        streams = subscriptions.streams(connection)
+        # A conflicting local row is never overwritten: an operator decides.
+        self._stalled = self._stalls.look(streams, boot_time_s()) and not is_conflict(checks.last_failure(connection))
+        for stream in streams:
+            if stream.reported_lsn != promotion.NOWHERE:
+                self._applied[stream.name] = stream.reported_lsn
+        # Until this gateway follows, its slots may hold unreplicated writes that must be quarantined.
+        if self._follows(connection, streams) and not self.following.under_way():
+            subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
+            subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
+            if self._peer_here:
+                self._flush_control.ensure_running()
+                self._launcher.look(connection, streams, time.monotonic())
+        return {"streams": [SubscriptionStatus(**vars(stream)) for stream in streams]}
+
+    def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
+        """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
+        enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
+        needed = set(subscriptions.subscriptions(self.setup.scope))
+        if self.migrator.running:  # it leaves a mark in dirty_key, and may drop or rename the last bulk table
+            return enabled >= needed
+        return enabled == needed and not fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
+
+    @handles(worker_api.GetForkPoint)
+    def get_fork_point(self) -> worker_api.OwnForkPoint:
+        connection = self.connection()
+        setup = self.setup
+        if not promotion.settle(connection, setup.scope, setup.peer_id):
+            raise RequestRefused(
+                Sentence("The active gateway's database is not writable yet."),
+                Sentence("The gateway retries automatically."),
+            )
+        self._number()
+        row = connection.execute(
+            "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
+            "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
+            (identity.system(connection),),
+        ).fetchone()
+        assert row is not None
+        term, lsn, bulk_lsn, own_lsn, peer_id, system = row
+        return {
+            "term": term,
+            "lsn": lsn,
+            "bulk_lsn": bulk_lsn,
+            "own_lsn": own_lsn,
+            "peer_id": peer_id,
+            "system": system,
+        }
+
+    @handles(worker_api.Follow)
+    def follow(self, request: worker_api.Follow) -> FollowStatus:
+        setup = self.setup
+        if setup.peer is None or not self._peer_dsn:
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
+        if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
+            raise RequestRefused(Sentence("This gateway has become active."))
+        self.migrator.resume(cut_off=False)  # the other gateway has taken over
+        self.continuity.prepare_to_follow(self.connection(), request.fork.get("system", ""))
+        self._applied = {}  # these positions may refer to another WAL history
+        # fix that error first
+        due = self._stalled and not self.following.state()["error"]
+        self._stalled = False
+        stalled = self._stalls.take(boot_time_s()) if due else frozenset[str]()
+        other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
+        return self.following.begin(other)
+
+    @handles(worker_api.StartComparison)
+    def start_comparison(self, request: worker_api.StartComparison) -> Comparison:
+        setup = self.setup
+        self._require_peer()
+        if self.migrator.running and request.mode == "scheduled":
+            return self.verifying.state()
+        self.migrator.require_idle()
+        return self.verifying.begin(self._open_peer, self._open, setup.scope, setup.node_id, request.mode)
+
+    @handles(worker_api.GetCondition)
+    def get_condition(self) -> worker_api.ConditionReply:
+        return {"condition": self.continuity.condition}
+
+    @handles(worker_api.GetReport)
+    def get_report(self) -> DatabaseReport:
+        connection = self.connection()
+        with failures(Sentence("The state of the database cannot be read")):
+            row = connection.execute(
+                b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
+                b"current_setting('server_version'), pg_database_size(current_database()), "
+                b"current_setting('data_directory'), pg_conf_load_time()::text"
+            ).fetchone()
+        assert row is not None
+        writable, standby_name, version, size_bytes, directory, reloaded_at = row
+        self.commits.notice_name(standby_name)
+        self.audit.notice_reload(reloaded_at)
+        self.migrator.expire(active=writable)
+        following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
+        streams = subscriptions.streams(connection)
+        checked = self.checking.state()
+        if self.migrator.running:
+            checked |= {"findings": [], "renew": False}
+        listening = not_listening(connection, self.setup.listen)
+        condition = self.continuity.poll(connection)
+        unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
+        findings = (*unproven, *listening, *self.audit.findings(), *self.commits.findings())
+        urgent = [finding.as_dict() for finding in findings]
+        return {
+            "writable": writable,
+            "synchronous_standby": standby_name,
+            "version": version,
+            "size_bytes": size_bytes,
+            "directory": directory,
+            "condition": condition,
+            "commit": self.commits.observation(),
+            "audit": self.audit.observation(),
+            "streams": [SubscriptionStatus(**vars(stream)) for stream in streams],
+            "follows": self._follows(connection, streams) and not self._stalled,
+            "following": following,
+            "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),
+            "quarantined": quarantine_store.waiting(connection),
+            "kept_last": quarantine_store.newest(connection),
+            "verify": self.verifying.state(),
+            "checks": {**checked, "findings": [*checked["findings"], *urgent]},
+        }
