@@ -8,6 +8,7 @@ import click
 
 from .. import alarms
 from ..arbiter import text as arbiter_words
+from ..core.cli.table import Row, print_line, print_table
 from ..files import text as files_words
 from ..notify import text as notify_words
 from ..replication import text as data_words
@@ -15,7 +16,7 @@ from ..services import text as services_words
 from ..text import status as words
 from ..text.status import Kind
 from ..values import Json
-from .table import Row, print_line, print_table
+from .next_step import next_step
 
 _ROLES: dict[str, Kind] = {"active": "ok", "passive": "ok", "unknown": "bad"}
 _READINGS: dict[str, Kind] = {"held": "ok", "answered": "ok", "blind": "plain"}
@@ -36,7 +37,7 @@ def print_status(status: Json) -> None:
 
 def _print_advice(status: Json) -> None:
     notices = [words.notice(status), notify_words.notice(status)]
-    step = alarms.next_step(status)
+    step = next_step(status)
     if any(notices) or step != "failover":
         click.echo()
     for notice in filter(None, notices):
