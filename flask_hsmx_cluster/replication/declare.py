@@ -19,9 +19,9 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 from ..errors import ConfigError, Finding
 from ..sentence import Sentence
 from .patterns import best_match, is_pattern
-from .quarantine.label import is_secret
 from .rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
 from .scope import Scope, TableScope, condition_columns
+from .secret_columns import is_secret
 
 #: Key of ``info`` under which tables and columns are declared.
 INFO = "cluster"

@@ -41,8 +41,7 @@ from .connections import (
     wait_for_flush,
 )
 from .migration import state as migration_state
-from .migration.config import MIGRATED
-from .names import SCHEMA, SUBSCRIPTION
+from .names import MIGRATED, SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
 from .promotion import NOWHERE, Fork
 from .quarantine.store import Changes, Kept, Slot, Source, Values, forget_bases, keep, peek

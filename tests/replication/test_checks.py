@@ -18,9 +18,10 @@ from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.preflight import DatabaseFacts
 from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.requirements import survey
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.worker_api import StartChecks
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -398,9 +399,9 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         setup = ReplicatorConfig(pair.a.dsn, "a" * 32, None, declared, "gw-a")
 
         def checked() -> dict[str, Any]:
-            number = replicator.check(passive=False)["number"]
-            wait_for(lambda: replicator.look()["checks"]["number"] >= number)
-            state: dict[str, Any] = replicator.look()["checks"]
+            number = replicator.start_checks(StartChecks(passive=False))["number"]
+            wait_for(lambda: replicator.get_report()["checks"]["number"] >= number)
+            state: dict[str, Any] = replicator.get_report()["checks"]
             assert not state["error"]
             return state
 

@@ -16,8 +16,8 @@ from flask_hsmx_cluster.replication import commit_control, commit_mode
 from flask_hsmx_cluster.replication.commit_control import CommitControl
 from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .side import NODE_IDS, TIMEOUT_S, Side, wait_until

@@ -13,12 +13,15 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
 from flask_hsmx_cluster.replication import continuity, subscriptions
 from flask_hsmx_cluster.replication.condition import CENSUS_FILE, Condition
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.inspection import DatabaseInspector
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.worker_api import GetServerInfo
 from sample_app.lab.postgres import PostgresServer, binaries
 
 from ..migrations import Migrations
@@ -59,7 +62,7 @@ class Gateway:
             return cursor.fetchall() if cursor.description else []
 
     def renew(self) -> None:
-        self.replicator.renew(1, boot_time_s() + 60)
+        self.replicator.renew_write_lease(RenewWriteLease(term=1, until_s=boot_time_s() + 60))
 
     def take_census(self) -> None:
         self.replicator.continuity.take_census(self.replicator.connection(), self.replicator.setup)
@@ -74,7 +77,7 @@ class Gateway:
         self.stop()
         self.replicator = Replicator()
         self.replicator.configure(self.setup, keep_lease=True)
-        return Condition(self.replicator.look()["condition"])
+        return Condition(self.replicator.get_report()["condition"])
 
     def dump_and_restore(self, *data_options: str) -> None:
         Dump(self.server, *data_options).restore()
@@ -118,7 +121,7 @@ def gateway(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
 def test_a_restored_database_has_its_rows_and_serves_only_if_the_peer_does_not(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    system = gateway.replicator.facts(gateway.server.dsn, "")["system"]
+    system = DatabaseInspector().get_server_info(GetServerInfo(dsn=gateway.server.dsn, certificate=""))["system"]
     gateway.dump_and_restore()
     assert gateway.execute(COUNTS) == [(2, 2, 1)]
     assert gateway.execute("SELECT relation::text FROM hsmx_cluster.identified") == [("app.keyless",)]
@@ -128,7 +131,9 @@ def test_a_restored_database_has_its_rows_and_serves_only_if_the_peer_does_not(
     assert gateway.replicator.continuity.replaced
 
     assert gateway.restart() is Condition.RESTORED_AHEAD
-    assert gateway.replicator.facts(gateway.server.dsn, "")["system"] != system
+    assert (
+        DatabaseInspector().get_server_info(GetServerInfo(dsn=gateway.server.dsn, certificate=""))["system"] != system
+    )
     with pytest.raises(DatabaseFailure, match="upgraded or restored"):
         gateway.renew()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
@@ -164,7 +169,7 @@ def test_a_database_that_has_lost_rows_is_never_promoted(
     assert gateway.restart() is Condition.LOST
     with pytest.raises(DatabaseFailure, match="has lost shared rows"):
         gateway.renew()
-    findings = gateway.replicator.look()["checks"]["findings"]
+    findings = gateway.replicator.get_report()["checks"]["findings"]
     assert [(finding["key"], finding["blocking"]) for finding in findings] == [("database_lost", True)]
 
 

@@ -10,11 +10,12 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check
 from flask_hsmx_cluster.replication.server_certificate import new_certificate
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.worker_api import RenewSecrets
 
 from .conftest import Pair
 from .stock import Ready
@@ -33,7 +34,7 @@ def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> N
     path = tmp_path / "database.json"
     former = ready.credentials
     former.save(path)
-    Replicator().renew_secrets(former.dsn, str(path))
+    DatabaseInspector().renew_secrets(RenewSecrets(dsn=former.dsn, path=str(path)))
     renewed = Credentials.load(path)
     assert renewed is not None
     assert renewed.certificate != former.certificate

@@ -20,11 +20,11 @@ from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine.filter import FOUND_BY_COMPARISON
 from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.row_resync import Replacement
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.subscriptions import slot_of
 from flask_hsmx_cluster.replication.timelines import went_back
-from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -424,9 +424,9 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(two: Two
     two.rejoin(two.a, two.b, fork)
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(two.a.server.dsn, two.a.id, None, SCOPE)
-    assert replicator.look()["follows"]
+    assert replicator.get_report()["follows"]
     two.a.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
-    assert not replicator.look()["follows"]
+    assert not replicator.get_report()["follows"]
     replicator.close()
     two.rejoin(two.a, two.b, fork)
     together(two)

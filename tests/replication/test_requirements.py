@@ -5,9 +5,9 @@ from __future__ import annotations
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import connect
 from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.requirements import not_listening
 from flask_hsmx_cluster.replication.scope import Scope
-from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 
@@ -38,5 +38,5 @@ def test_it_is_among_what_is_seen_of_the_database(pair: Pair) -> None:
     replicator.configure(
         ReplicatorConfig(pair.a.dsn, "a" * 32, None, Scope(()), listen=("127.0.0.1", LATER)), keep_lease=False
     )
-    assert [one["key"] for one in replicator.look()["checks"]["findings"]] == ["database_not_listening"]
+    assert [one["key"] for one in replicator.get_report()["checks"]["findings"]] == ["database_not_listening"]
     replicator.close()

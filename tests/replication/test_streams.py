@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.worker_api import StopWrites
 from flask_hsmx_cluster.replication import (
     long_values,
     promotion,
@@ -17,10 +18,10 @@ from flask_hsmx_cluster.replication import (
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.sequences import Sequences
 from flask_hsmx_cluster.replication.stream_monitor import StreamMonitor
-from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import OWNER, Pair
 from .gateways import Gateway, wait_for
@@ -116,9 +117,9 @@ def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(both: Hosted) 
     with both.b.server.connect(user=OWNER, autocommit=False) as forgotten:
         forgotten.execute("CREATE INDEX ON log (id)")
         both.app(both.a, "INSERT INTO log VALUES (1)")
-        assert replicator.yield_data(5, 30)["confirmed"]
-        assert not replicator.yield_data(5, 0.2, bulk=True)["confirmed"]
-    assert replicator.yield_data(5, 30, bulk=True)["confirmed"]
+        assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30))["confirmed"]
+        assert not replicator.stop_writes(StopWrites(patience_s=5, within_s=0.2, bulk=True))["confirmed"]
+    assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30, bulk=True))["confirmed"]
     replicator.close()
 
 

@@ -13,8 +13,8 @@ from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.timelines import went_back
-from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways, wait_for

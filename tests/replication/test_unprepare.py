@@ -12,8 +12,8 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commands, prepare, server_certificate
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
 from sample_app.lab.postgres import PostgresServer, free_port
 
 from .side import NODE_IDS

@@ -8,6 +8,7 @@ from dataclasses import asdict
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, SetSynchronous
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
@@ -15,8 +16,9 @@ from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.follow import Other, Progress
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.worker_api import Follow, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
 from .side import NODE_IDS, Side, boot_time_s, wait_until
@@ -48,12 +50,12 @@ def test_a_gateway_that_is_passive_but_does_not_follow_yet_keeps_what_the_other_
     """Its slot is the source of the quarantine. It was moved on every second, from the first second on."""
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     side.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
     before = waiting(side)
     replicator.demote()
-    replicator.tend_passive()
-    replicator.tend_passive()
+    replicator.maintain_passive()
+    replicator.maintain_passive()
     after = waiting(side)
     side.close()
     replicator.close()
@@ -64,15 +66,15 @@ def test_no_commit_waits_before_the_number_of_this_run_is_told(pair: Pair) -> No
     """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
     before = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(True)
+    replicator.set_synchronous(SetSynchronous(on=True))
     after = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(False)
-    replicator.set_synchronous(True)
+    replicator.set_synchronous(SetSynchronous(on=False))
+    replicator.set_synchronous(SetSynchronous(on=True))
     again = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(False)
+    replicator.set_synchronous(SetSynchronous(on=False))
     side.close()
     replicator.close()
     assert (before, after, again) == ((0,), (1,), (1,))
@@ -90,7 +92,7 @@ def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) ->
     """Its slot would hold WAL until the disk is full, and commits would wait for it for ever."""
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     commit_mode.set_name(side.connection, SUBSCRIPTION)
     assert slots(side) == [slot_name(side.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
@@ -139,7 +141,7 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
     monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
-    replicator.tend_passive()
+    replicator.maintain_passive()
     yield b, replicator
     for one in (a, b, replicator):
         one.close()
@@ -160,14 +162,14 @@ def test_a_sequence_that_is_gone_does_not_keep_a_gateway_from_its_role(
     """Shared data stayed read-only on the only gateway that was left."""
     side, replicator = numbered
     side.connection.execute(migration.encode())
-    replicator.promote(2, boot_time_s() + 60)
+    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
     side.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
 def test_sequences_are_tended_as_migrations_have_left_them(numbered: tuple[Side, Replicator]) -> None:
     side, replicator = numbered
     side.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
-    replicator.tend_passive()
+    replicator.maintain_passive()
     assert side.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
 
 
@@ -197,12 +199,12 @@ def test_positions_are_not_forgotten_before_a_promotion_has_noted_them(pair: Pai
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     b.wait_for(a)
     replicator = replicator_of(b)
-    replicator.tend_active()
+    replicator.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.fork()
+        replicator.get_fork_point()
     assert [stream.name for stream in subscriptions.streams(b.connection)] == [SUBSCRIPTION]
-    replicator.renew(2, boot_time_s() + 60)
-    assert replicator.fork()["lsn"] != "0/0"
+    replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
+    assert replicator.get_fork_point()["lsn"] != "0/0"
     assert subscriptions.streams(b.connection) == []
     for one in (a, b, replicator):
         one.close()
@@ -217,7 +219,7 @@ def test_positions_of_another_server_are_forgotten_with_it(pair: Pair) -> None:
     b.follow(a)
     replicator = replicator_of(a)
     replicator.watch.look()
-    assert replicator.fork()["lsn"] == replicator.fork()["bulk_lsn"] == "0/0"
+    assert replicator.get_fork_point()["lsn"] == replicator.get_fork_point()["bulk_lsn"] == "0/0"
     for one in (a, b, replicator):
         one.close()
 
@@ -237,7 +239,7 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
     state = "SELECT wal_status FROM pg_replication_slots"
     assert b.connection.execute(state).fetchall() == [("lost",)]
     replicator = replicator_of(b)
-    replicator.tend_passive()
+    replicator.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
     for one in (a, b, replicator):
         one.close()
@@ -255,9 +257,9 @@ def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, m
     replicator._applied = {SUBSCRIPTION: "FF/0"}
     replicator._peer_dsn = a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
-    replicator.follow({})
-    replicator.promote(2, boot_time_s() + 60)
-    assert replicator.fork()["lsn"] != "FF/0"
+    replicator.follow(Follow(fork={}))
+    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
+    assert replicator.get_fork_point()["lsn"] != "FF/0"
     for one in (a, b, replicator):
         one.close()
 
@@ -288,10 +290,10 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
     a.be_synchronous()
     before = slots(a), slots(b)
     replicator = Replicator()
-    replicator.stand_by(a.server.dsn, "c" * 32)
+    replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
     assert commit_mode.name(a.connection) == SUBSCRIPTION, "what another machine has left is not touched"
     for side in (a, b):
-        replicator.stand_by(side.server.dsn, side.node_id)
+        replicator.stand_by(StandBy(dsn=side.server.dsn, node_id=side.node_id))
     assert commit_mode.name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
     assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]

@@ -1,0 +1,16 @@
+"""Recognises columns that hold secrets, by their names."""
+
+from __future__ import annotations
+
+import re
+
+_SECRET = re.compile(
+    r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
+    r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"
+    r"|(reset|recovery|backup|auth|security|verification)_?code"
+)
+
+
+def is_secret(column: str) -> bool:
+    """Return whether a column's name suggests a password or another secret."""
+    return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
