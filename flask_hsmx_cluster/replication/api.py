@@ -79,6 +79,7 @@ class Comparison(TypedDict):
     progress: ComparisonProgress | None
     result: ComparisonResult | None
     repaired: NotRequired[RepairSummary | None]
+    differing_tables: NotRequired[list[str]]
 
 
 # -- the replicator's report ----------------------------------------------------------------------------------

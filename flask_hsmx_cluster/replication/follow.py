@@ -15,6 +15,7 @@ from psycopg import sql
 from ..errors import ClusterError, cause_of
 from ..logs import Trouble
 from ..sentence import Sentence
+from ..values import write
 from . import continuity, owner_rights, rejoin, subscriptions, timelines
 from .api import FollowStatus, ResyncSummary
 from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
@@ -224,7 +225,7 @@ class Following(BackgroundTask[FollowStatus]):
 
     def state(self) -> FollowStatus:
         under_way = self.under_way()  # first: a task that has ended has left its error
-        progress = FollowStatus(**vars(self._progress))
+        progress: FollowStatus = write(self._progress)
         return {**progress, **self._state, "under_way": under_way}
 
     def begin(self, other: Other) -> FollowStatus:

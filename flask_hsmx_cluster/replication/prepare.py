@@ -17,7 +17,7 @@ from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
 from ..sentence import Sentence
-from ..values import Address
+from ..values import Address, write
 from . import commit_defaults, server_certificate
 from .access import (
     PEER_CERTIFICATE,
@@ -108,7 +108,7 @@ class Preparation:
 
     def as_dict(self) -> PreparationJson:
         """Serialise for ``--json``, without the credentials."""
-        return {"changes": [ChangeJson(**vars(change)) for change in self.changes], "restart": self.restart}
+        return {"changes": write(self.changes), "restart": self.restart}
 
 
 def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> Preparation:

@@ -13,6 +13,7 @@ from ..core.rpc.dispatch import handles
 from ..errors import Finding, RequestRefused
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
+from ..values import write
 from . import (
     access,
     checks,
@@ -28,7 +29,7 @@ from . import (
     worker_api,
     write_fence,
 )
-from .api import Comparison, DatabaseReport, FollowStatus, SubscriptionStatus
+from .api import Comparison, DatabaseReport, FollowStatus
 from .audit import ServerAudit
 from .checks import Checking
 from .commit_control import CommitControl
@@ -437,7 +438,7 @@ class Replicator:
             if self._peer_here:
                 self._flush_control.ensure_running()
                 self._launcher.look(connection, streams, time.monotonic())
-        return {"streams": [SubscriptionStatus(**vars(stream)) for stream in streams]}
+        return {"streams": write(streams)}
 
     def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
         """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
@@ -538,7 +539,7 @@ class Replicator:
             "condition": condition,
             "commit": self.commits.observation(),
             "audit": self.audit.observation(),
-            "streams": [SubscriptionStatus(**vars(stream)) for stream in streams],
+            "streams": write(streams),
             "follows": self._follows(connection, streams) and not self._stalled,
             "following": following,
             "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),

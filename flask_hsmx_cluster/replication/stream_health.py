@@ -10,7 +10,8 @@ from ..alarms import Alarm
 from ..errors import Finding
 from ..readiness import Proof
 from ..sentence import Sentence
-from .api import DatabaseReport, DeliveryStatus, OutgoingStatus
+from ..values import write
+from .api import DatabaseReport, OutgoingStatus
 from .names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 _Key = TypeVar("_Key")
@@ -74,7 +75,7 @@ class StreamReport:
         return OutgoingStatus(
             observed_at=self.observed_at,
             writable=self.writable,
-            deliveries=[DeliveryStatus(**vars(delivery)) for delivery in self.deliveries],
+            deliveries=write(self.deliveries),
             altered=list(self.altered),
             findings=[finding.as_dict() for finding in self.findings],
             tables_digest=self.tables_digest,

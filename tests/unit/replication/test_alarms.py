@@ -12,11 +12,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication import alarms, manager, peer_replies
+from flask_hsmx_cluster.replication import alarms, manager
 from flask_hsmx_cluster.replication.alarms import CALM_S, FOLLOW_ALARM_S, GONE_S, PROBLEM_ALARM_S, ApplyWatch
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, FACTS_INTERVAL_S, ReplicationManager
+from flask_hsmx_cluster.replication.peer_api import GetDatabaseInfo
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
+
+from .fakes import FakeWorker
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 MISSING = {
@@ -92,7 +97,7 @@ def test_a_subscription_that_is_disabled_has_no_worker() -> None:
 # -- alarms ----------------------------------------------------------------------------------------------------------
 
 
-class Replicator:
+class Replicator(FakeWorker):
     """A replicator that shows what a test wants."""
 
     shared = True
@@ -104,9 +109,6 @@ class Replicator:
         self.following: dict[str, Any] = {"under_way": False, "error": "", "step": ""}
         self.streams = [stream()]
         self.directory = ""
-
-    def alive(self) -> bool:
-        return True
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if self.refusal is not None:
@@ -147,35 +149,37 @@ class Gateway:
             role=lambda: self.role,
             revision_state=lambda: revision_state,
             require_revision_state=lambda: revision_state,
-            heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}}),
-            config=SimpleNamespace(
-                state_dir=str(directory),
-                scope=SCOPE.to_json(),
-                database_url="",
-                node_name="gw-b",
-                synchronous=True,
-                firmware_version=self.firmware["own"],
-            ),
-            store=SimpleNamespace(
-                record=lambda kind, severity, text: self.recorded.append((kind, severity)),
-                peer=lambda: SimpleNamespace(firmware=self.firmware["peer"]),
-            ),
+            peer=lambda: peer,
             signing_key=lambda: SimpleNamespace(secret=b"s" * 32),
         )
-        self.handlers: dict[str, Any] = {}
-        rpc: Any = SimpleNamespace(
-            handle=lambda verb, handler: self.handlers.update({verb: handler}),
-            ask=self.ask_peer,
+        heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}})
+        self.config: Any = SimpleNamespace(
+            state_dir=str(directory),
+            scope=SCOPE.to_json(),
+            database_url="",
+            node_name="gw-b",
+            synchronous=True,
+            firmware_version=self.firmware["own"],
         )
+        store: Any = SimpleNamespace(
+            record=lambda kind, severity, text: self.recorded.append((kind, severity)),
+            peer=lambda: SimpleNamespace(firmware=self.firmware["peer"]),
+        )
+        rpc: Any = SimpleNamespace(send=self.send_to_peer)
         link: Any = self.link
-        self.side = ReplicationManager(cluster, rpc, link)
+        self.side = ReplicationManager(cluster, self.config, store, heartbeat, rpc, link)
         self.side.set_up()
 
-    def ask_peer(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
-        self.sent.append((verb, arguments))
+    def send_to_peer(self, request: PeerRequest[Any], timeout_s: float | None = None) -> Any:
+        self.sent.append((request.wire_name, request.to_json()))
         if not self.told:
             raise PeerUnavailable("It did not answer.")
-        return self.told
+        return request.read_reply(self.told)
+
+    def receive(self, wire_name: str, **arguments: Any) -> Any:
+        """Answer a request of the other gateway."""
+        dispatcher = Dispatcher(PeerRequest, self.side)
+        return dispatcher.dispatch(dispatcher.read(wire_name, arguments))
 
     def tend(self, seconds: int = 1) -> None:
         for _ in range(seconds):
@@ -301,7 +305,7 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, peer: str, says: str
 ) -> None:
     gateway = Gateway(tmp_path, monkeypatch)
-    gateway.side._cluster.config.firmware_version = own  # type: ignore[misc]
+    gateway.config.firmware_version = own
     gateway.firmware["peer"] = peer
     gateway.told["scope"] = {**SCOPE.digests(), "public.bill": "1" * 12}
     gateway.side.compare()
@@ -309,7 +313,7 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     alarm = gateway.alarms()["scopes_differ"]
     assert "only gw-a shares bill" in alarm["text"]
     assert alarm["remedy"].startswith(says)
-    assert gateway.handlers["data_facts"]("", {})["alarms"] == [], "the other gateway sees that by itself"
+    assert gateway.receive("data_facts")["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
     gateway.tend(int(FACTS_INTERVAL_S))
     gateway.side.compare()
@@ -323,7 +327,7 @@ def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gat
     gateway.side.compare()
     gateway.tend()
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
-    assert gateway.handlers["data_facts"]("", {})["alarms"] == []
+    assert gateway.receive("data_facts")["alarms"] == []
     gateway.told = {}
     gateway.now += FACTS_INTERVAL_S
     assert gateway.side.compare() == "It did not answer."
@@ -339,11 +343,11 @@ def test_an_alarm_is_told_to_the_other_gateway_at_once_and_once(gateway: Gateway
         gateway.side.compare()
     (told,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
     assert [alarm["key"] for alarm in told] == [MISSING["key"]]
-    gateway.handlers["data_alarms"]("", {"alarms": told})
+    gateway.receive("data_alarms", alarms=told)
     gateway.tend()
     assert "gw-a reports:" in gateway.alarms()[f"peer_{MISSING['key']}"]["text"]
     with pytest.raises(RequestRefused):
-        gateway.handlers["data_alarms"]("", {"alarms": 7})
+        gateway.receive("data_alarms", alarms=7)
 
 
 def test_a_reason_that_changes_while_the_worker_stands_is_looked_for(gateway: Gateway) -> None:
@@ -357,7 +361,7 @@ def test_a_reason_that_changes_while_the_worker_stands_is_looked_for(gateway: Ga
 def test_what_is_told_can_be_read_by_the_other_gateway(gateway: Gateway) -> None:
     gateway.link.checks["findings"] = [MISSING]
     gateway.tend()
-    facts = peer_replies.facts(json.loads(json.dumps(gateway.handlers["data_facts"]("", {}))))
+    facts = GetDatabaseInfo().read_reply(json.loads(json.dumps(gateway.receive("data_facts"))))
     assert facts["scope"] == SCOPE.digests()
     assert facts["alarms"] == [{**{key: MISSING[key] for key in ("key", "text", "remedy")}, "severity": "critical"}]
 
@@ -410,8 +414,8 @@ _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.none
 )
 def test_hostile_facts_are_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
-        facts = peer_replies.facts({**TOLD, **changes})
-    except RequestRefused:
+        facts = GetDatabaseInfo().read_reply({**TOLD, **changes})
+    except ValueError:
         return
     assert all(alarm["severity"] in ("critical", "warning") for alarm in facts["alarms"])
     assert all(text.isprintable() for alarm in facts["alarms"] for text in alarm.values())

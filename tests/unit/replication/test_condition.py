@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
+from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
 from .test_manager import LOOK, Replicator
 from .test_manager_set_up import manager_of
@@ -30,7 +31,7 @@ def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
     monkeypatch.setitem(LOOK, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
-        manager._on_alarms("b" * 32, {"alarms": [alarm]})
+        manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
     manager.tend()
     assert manager.is_healthy() is healthy
 
@@ -56,6 +57,6 @@ def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
 def test_the_census_ends_with_the_membership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     manager = manager_of(tmp_path, Replicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
-    monkeypatch.setattr(manager._cluster, "heads", lambda: None)
+    monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)
     manager.set_up()
     assert not (tmp_path / CENSUS_FILE).exists()

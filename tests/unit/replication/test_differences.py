@@ -28,11 +28,14 @@ RUNS = itertools.count()
 def cluster_in(directory, role="passive"):
     directory.mkdir(exist_ok=True)
     nodes = [SimpleNamespace(node_id="a" * 32), SimpleNamespace(node_id="b" * 32)]
-    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=nodes)))
-    config = SimpleNamespace(state_dir=directory)
+    settings = SimpleNamespace(nodes=nodes)
     return SimpleNamespace(
-        config=config, nodes=nodes, revision_state=lambda: revision_state, role=lambda: role, foreign=False
+        state_dir=directory, nodes=nodes, settings=lambda: settings, role=lambda: role, foreign=False
     )
+
+
+def monitor_of(cluster):
+    return DifferenceMonitor(cluster, cluster.state_dir)
 
 
 def ended(*tables, repaired=None):
@@ -63,7 +66,7 @@ def cluster(tmp_path):
 
 @pytest.fixture
 def monitor(cluster):
-    return DifferenceMonitor(cluster)
+    return monitor_of(cluster)
 
 
 def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor):
@@ -73,7 +76,7 @@ def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor
 
 def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster, monitor):
     monitor.observe(ended(DIFFERENT))
-    restarted = DifferenceMonitor(cluster)
+    restarted = monitor_of(cluster)
     assert alarms(restarted) == ["data_differs"]
     assert [(proof.holds, "voucher" in proof.text) for proof in restarted.proofs()] == [(False, True)]
 
@@ -104,7 +107,7 @@ def test_an_older_report_changes_nothing(monitor):
 
 
 def test_the_other_gateway_takes_newer_findings_only(monitor, tmp_path):
-    other = DifferenceMonitor(cluster_in(tmp_path / "other", "active"))
+    other = monitor_of(cluster_in(tmp_path / "other", "active"))
     monitor.observe(ended(DIFFERENT))
     other.merge(monitor.findings)
     assert alarms(other) == ["data_differs"]
@@ -119,7 +122,7 @@ def test_a_gateway_that_joins_again_brings_no_difference(cluster, monitor):
     node = cluster.nodes.pop()
     monitor.maintain()
     cluster.nodes.append(node)
-    assert alarms(DifferenceMonitor(cluster)) == []
+    assert alarms(monitor_of(cluster)) == []
 
 
 def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(monitor):
@@ -136,7 +139,7 @@ def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restar
     assert not due_after(monitor, START_DELAY_S - 1)
     assert due_after(monitor, START_DELAY_S + 1)
     monitor.observe(ended(EQUAL))
-    for agent in (monitor, DifferenceMonitor(cluster)):
+    for agent in (monitor, monitor_of(cluster)):
         assert not due_after(agent, COMPARE_INTERVAL_S - 600)
         assert due_after(agent, COMPARE_INTERVAL_S + 600)
     assert not monitor.is_due(False, boot_time_s() + 2 * COMPARE_INTERVAL_S)
@@ -145,11 +148,11 @@ def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restar
 @pytest.mark.parametrize(("hours_left", "due"), [(-1, True), (5, False), (24 * 365, True)])
 def test_a_reboot_or_a_clock_that_went_back_does_not_put_the_comparison_off(cluster, monitor, hours_left, due):
     monitor.observe(ended(EQUAL))
-    path = cluster.config.state_dir / differences.FILE_NAME
+    path = cluster.state_dir / differences.FILE_NAME
     saved = json.loads(path.read_text())
     saved["due"] |= {"boot_id": "former", "wall": (datetime.now(UTC) + timedelta(hours=hours_left)).isoformat()}
     path.write_text(json.dumps(saved))
-    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1) == due
+    assert due_after(monitor_of(cluster), START_DELAY_S + 1) == due
 
 
 def test_a_known_difference_is_checked_once_after_a_resync(monitor):
@@ -160,5 +163,5 @@ def test_a_known_difference_is_checked_once_after_a_resync(monitor):
 
 
 def test_a_damaged_file_makes_the_comparison_due(cluster):
-    (cluster.config.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
-    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1)
+    (cluster.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
+    assert due_after(monitor_of(cluster), START_DELAY_S + 1)

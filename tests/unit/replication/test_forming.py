@@ -26,12 +26,14 @@ from flask_hsmx_cluster.replication.scope import MAX_TABLES, Scope, TableScope
 from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout
 from tests.unit.gateways import ENDS_OF_B, World, in_memory, settings_of_one, without_real_links
 
+from .fakes import FakeWorker
+
 MB = 1_000_000
 VOUCHER = Layout("public.voucher", (ColumnLayout("id", "bigint", required=True), ColumnLayout("code", "text")), ("id",))
 SCOPE = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "log", "bulk")))
 
 
-class Database:
+class Database(FakeWorker):
     """Stands for one gateway's replicator and its database."""
 
     def __init__(self, number: int) -> None:
@@ -45,9 +47,6 @@ class Database:
         self.layout: Layout | None = VOUCHER
         self.refusal: ClusterError | None = None
         self.asked: list[str] = []
-
-    def alive(self) -> bool:
-        return True
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         self.asked.append(verb)

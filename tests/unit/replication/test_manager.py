@@ -9,13 +9,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ASK_TIMEOUT_S
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_WARM_UP_S, ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
+
+from .fakes import FakeWorker
 
 LOOK: dict[str, Any] = {
     "writable": True,
@@ -37,7 +38,7 @@ class Clock:
         self.now += seconds
 
 
-class Replicator:
+class Replicator(FakeWorker):
     """Answers every verb, or with ``refusal`` none."""
 
     refusal: ClusterError | None = None
@@ -52,10 +53,7 @@ class Replicator:
         #: Whether the other gateway confirms a write, and what that takes, s; the last one goes on for ever.
         self.confirmations = [(True, 0.002)]
 
-    def alive(self) -> bool:
-        return True
-
-    def ask(self, verb: str, timeout_s: float = ASK_TIMEOUT_S, **arguments: Any) -> dict[str, Any]:
+    def ask(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
         self.asked.append(verb)
         if self.frozen:
             self.clock.now += timeout_s
@@ -75,15 +73,23 @@ def side_of(directory: Path, link: Replicator) -> ReplicationManager:
     cluster: Any = SimpleNamespace(
         node_id="a" * 32,
         role=lambda: "active",
-        heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
-        store=SimpleNamespace(record=lambda *words: None, revision_state=lambda: None),
         revision_state=lambda: revision_state,
         require_revision_state=lambda: revision_state,
-        config=SimpleNamespace(state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True),
+        peer=lambda: None,
     )
-    rpc: Any = SimpleNamespace(handle=lambda *words: None)
+    config: Any = SimpleNamespace(
+        state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True
+    )
+    store: Any = SimpleNamespace(record=lambda *event: None, revision_state=lambda: None)
+    heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": None})
+    rpc: Any = SimpleNamespace()
     replicator: Any = link
-    return ReplicationManager(cluster, rpc, replicator)
+    return ReplicationManager(cluster, config, store, heartbeat, rpc, replicator)
+
+
+def status_of(replication: ReplicationManager) -> Any:
+    snapshot: Any = {"data": {}}
+    return replication.section(snapshot)
 
 
 @pytest.fixture
@@ -101,21 +107,21 @@ def side(tmp_path: Path, link: Replicator) -> ReplicationManager:
 
 def test_what_was_seen_last_is_not_shown_as_if_it_were_so_still(side: ReplicationManager, link: Replicator) -> None:
     side.tend()
-    assert side.status() == {**LOOK, "set_up": True, "problem": "", "remedy": ""}
+    assert status_of(side) == {**LOOK, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
     link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     with pytest.raises(RequestRefused):
         side.tend()
     side.set_up()  # nothing to be changed: that is no news of the database
-    assert (side.status()["problem"], side.status()["remedy"]) == ("PostgreSQL does not answer.", "Start it.")
+    assert (status_of(side)["problem"], status_of(side)["remedy"]) == ("PostgreSQL does not answer.", "Start it.")
     link.refusal = None
     side.tend()
-    assert side.status()["problem"] == ""
+    assert status_of(side)["problem"] == ""
 
 
 def test_a_job_that_comes_amid_the_creation_of_a_cluster_takes_nothing_back(
     side: ReplicationManager, link: Replicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(side._cluster, "heads", lambda: None)
+    monkeypatch.setattr(side._cluster, "revision_state", lambda: None)
     side.set_up()
     assert link.asked[-1] == "forget"
     with side.ready_alone():
@@ -131,7 +137,7 @@ def test_what_an_agent_that_ended_had_not_forgotten_is_forgotten_once(
     """Its subscription kept a password that was no longer valid, and its guard stayed on the tables."""
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
     side = side_of(tmp_path, link)
-    monkeypatch.setattr(side._cluster, "heads", lambda: None)
+    monkeypatch.setattr(side._cluster, "revision_state", lambda: None)
     side.set_up()
     side.set_up()
     assert link.asked == ["forget"]
@@ -180,7 +186,7 @@ def test_a_database_that_is_not_prepared_is_a_problem_with_its_remedy(tmp_path: 
     side = side_of(tmp_path, link)
     with pytest.raises(RequestRefused):
         side.set_up()
-    status = side.status()
+    status = status_of(side)
     assert not status["set_up"]
     assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
@@ -242,9 +248,9 @@ def test_links_that_are_to_change_need_both_databases_behind_them(
     monkeypatch.setattr(
         manager.preflight, "_silent", lambda route, port: "refused" if (route.remote, port) in silent else ""
     )
-    monkeypatch.setattr(side, "_facts", lambda: {"port": 5433})
+    monkeypatch.setattr(side, "get_database_info", lambda: {"port": 5433})
     assert list(side.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
-    side._in_force = {"peer": {}}
+    side._applied_setup = {"peer": {}}
     side._peer_facts = {"port": 5432}
     assert list(side.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
@@ -280,11 +286,11 @@ def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
 def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: ReplicationManager) -> None:
     waited: list[float] = []
 
-    def ask(_verb: str, timeout_s: float) -> dict[str, Any]:
+    def send(_request: object, timeout_s: float) -> dict[str, Any]:
         waited.append(timeout_s)
         raise ClusterError("It did not answer in time.")
 
-    side._rpc = SimpleNamespace(ask=ask)
+    side._rpc = SimpleNamespace(send=send)
     assert side._ask_facts("b" * 32) is None
     assert side._ask_facts("b" * 32) is None
     assert waited == [manager.ASK_S, manager.ASK_AGAIN_S]

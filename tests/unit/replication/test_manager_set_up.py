@@ -21,7 +21,7 @@ from .test_manager import Replicator, side_of
 def manager_of(directory: Path, replicator: Replicator) -> ReplicationManager:
     (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
     manager = side_of(directory, replicator)
-    vars(manager._cluster.config)["database_url"] = None
+    vars(manager._config)["database_url"] = None
     manager.set_up()
     return manager
 
@@ -30,7 +30,7 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     replicator = Replicator()
     monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
     manager = manager_of(tmp_path, replicator)
-    manager._shown = {"checks": {"renew": True, "number": 1}}
+    manager._report = {"checks": {"renew": True, "number": 1}}
     replicator.asked.clear()
     replicator.frozen = True
     for _ in range(2):
@@ -50,21 +50,21 @@ def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path:
     manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
     peers = [SimpleNamespace(node_id="b" * 32)]
     settings = SimpleNamespace(peer_of=lambda node_id: peers[0] if peers else None)
-    vars(manager._cluster.store)["heads"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    vars(manager._store)["revision_state"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
     replicator.ask = lambda verb, *timeout, **arguments: (
         {"tables": ["public.licenses"]} if verb == "still_shared" else {}
     )
-    assert manager._facts()["scope"].keys() == {"public.licenses"}
+    assert manager.get_database_info()["scope"].keys() == {"public.licenses"}
     for expected in (shared, local):
         manager.set_up()
-        assert config_from(manager._in_force or {}).scope.tables == (expected,)
+        assert config_from(manager._applied_setup or {}).scope.tables == (expected,)
         assert any(alarm.key == "scopes_kept" for alarm in manager._checks._present(None)) == (expected is shared)
         peers.clear()
 
 
 @pytest.mark.parametrize("older_agent", [False, True])
 def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
-    setup = dict(manager_of(tmp_path, Replicator())._in_force or {})
+    setup = dict(manager_of(tmp_path, Replicator())._applied_setup or {})
     if older_agent:
         del setup["commit_events"]
     written: list[dict[str, Any]] = []
