@@ -47,8 +47,8 @@ def watch(lab: Lab, provider: Concentrator) -> Iterator[PPPoEWatch]:
 
 
 def propose(lab: Lab, connections: list[dict[str, Any]]) -> None:
-    held = lab.a.call("settings")
-    lab.a.call("propose", settings={**held["settings"], "pppoe": connections}, base_revision=held["revision"])
+    current = lab.a.call("settings")
+    lab.a.call("propose", settings={**current["settings"], "pppoe": connections}, base_revision=current["revision"])
 
 
 def shown(gateway: Gateway) -> dict[str, Any]:
@@ -74,14 +74,14 @@ def wait_for_session(lab: Lab, gateway: Gateway) -> None:
     assert not has_session(lab.other(gateway))
 
 
-def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
+def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     wait(lambda: shown(active)["state"] == "up", "it is not shown")
     wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
     for gateway in lab.gateways:
-        told = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
-        assert "secret" not in told + gateway.log("agent")
+        output = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
+        assert "secret" not in output + gateway.log("agent")
         assert not list((gateway.state / "pppoe").glob("*"))
 
 
@@ -93,7 +93,9 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
         "agent killed",
     ],
 )
-def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch, how: str) -> None:
+def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
+    lab: Lab, watch: PPPoEWatch, how: str
+) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     other = lab.other(active)
@@ -120,7 +122,7 @@ def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch
     assert not watch.overlaps()
 
 
-def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:
+def test_a_wrong_pppoe_password_is_reported_and_can_be_corrected(lab: Lab) -> None:
     active = wait_for_roles(lab)
     propose(lab, [{**FIBRE, "password": "wrong"}])
 
