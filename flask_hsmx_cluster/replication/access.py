@@ -51,7 +51,7 @@ _NO_FILE = "/dev/null/none"
 
 
 @dataclass(frozen=True)
-class _Rule:
+class _HbaRule:
     """One line of ``pg_hba.conf``; an empty address stands for the Unix socket."""
 
     kind: str
@@ -67,12 +67,12 @@ class _Rule:
         return " ".join(filter(None, (self.kind, databases, f'"{self.role}"', self.address + prefix, self.method)))
 
 
-def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
+def parse_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
     """Parse unicast addresses, removing duplicates and keeping the order.
 
     :raises RequestRefused: an address is invalid, or there are too many.
     """
-    found: dict[Address, None] = {}
+    unique: dict[Address, None] = {}
     for text in addresses:
         try:
             address = ip_address(text)
@@ -87,16 +87,16 @@ def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
                 Sentence("%(address)s is not a unicast address.", address=address),
                 Sentence("Enter the addresses of the sync and backup links."),
             )
-        found[address] = None
-        if len(found) > MAX_ADDRESSES:
+        unique[address] = None
+        if len(unique) > MAX_ADDRESSES:
             raise RequestRefused(
                 Sentence("More than %(limit)s addresses were given.", limit=MAX_ADDRESSES),
                 Sentence("Enter the addresses of the sync and backup links."),
             )
-    return tuple(found)
+    return tuple(unique)
 
 
-def checked_database(name: str) -> str:
+def validate_database_name(name: str) -> str:
     """Validate that a database name is safe to write into ``pg_hba.conf``.
 
     :raises RequestRefused: it is not.
@@ -119,7 +119,7 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
     :raises RequestRefused: an address, the database's name or ``pg_hba.conf`` is invalid.
     :raises DatabaseFailure: the server refused; access is unchanged.
     """
-    allowed = checked_addresses(peer_addresses)
+    allowed = parse_addresses(peer_addresses)
     if not allowed:
         raise RequestRefused(
             Sentence("No address of the other gateway was given."),
@@ -143,14 +143,14 @@ def drop_access(connection: Connection) -> None:
     _end_sessions(connection, ())
 
 
-def present_access(connection: Connection) -> tuple[Address, ...] | None:
+def admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
     """Return the addresses that the block admits; None if there is no block."""
-    old = _hba(connection)[1]
+    old = _read_hba(connection)[1]
     if _BEGIN not in old:
         return None
-    block, _rest = _split(old)
-    found = re.findall(rf'^hostssl \S+ "{PEER_ROLE}" (\S+)/\d+ '.encode(), b"\n".join(block), re.MULTILINE)
-    return tuple(ip_address(text.decode()) for text in found)
+    block, _rest = _split_hba(old)
+    admitted = re.findall(rf'^hostssl \S+ "{PEER_ROLE}" (\S+)/\d+ '.encode(), b"\n".join(block), re.MULTILINE)
+    return tuple(ip_address(text.decode()) for text in admitted)
 
 
 def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
@@ -158,14 +158,14 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
 
     The server's parsed rules are checked before the reload. If they differ, the old file is restored.
     """
-    database = checked_database(connection.info.dbname)
-    rules = list(_rules(database, allowed))
+    database = validate_database_name(connection.info.dbname)
+    rules = list(_build_rules(database, allowed))
     with failures(Sentence("pg_hba.conf cannot be changed")):
         connection.execute("SELECT pg_advisory_lock(%s)", (_LOCK,))
     try:
-        path, old = _hba(connection)
-        block, rest = _split(old)
-        new = _block(rules) + rest
+        path, old = _read_hba(connection)
+        block, rest = _split_hba(old)
+        new = _format_block(rules) + rest
         changed = new != old
         if changed:
             if not block and (wrong := hba_error(connection)):
@@ -174,7 +174,7 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
                     Sentence("Correct the file and try again."),
                 )
             write_file(connection, path, new)
-        if wrong := hba_error(connection) or _difference(connection, rules):
+        if wrong := hba_error(connection) or _describe_rule_mismatch(connection, rules):
             if changed:
                 write_file(connection, path, old)
             raise DatabaseFailure(
@@ -190,8 +190,8 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
 
 def restore_access(connection: Connection, allowed: Sequence[Address]) -> bool:
     """Put the block back at the head of the file if somebody has changed that; return whether that was needed."""
-    path, old = _hba(connection)
-    wanted = _block(_rules(checked_database(connection.info.dbname), allowed))
+    path, old = _read_hba(connection)
+    wanted = _format_block(_build_rules(validate_database_name(connection.info.dbname), allowed))
     if old.startswith(wanted):
         return False
     block = re.search(rb"^%s\n.*?^%s\n" % (re.escape(_BEGIN), re.escape(_END)), old, re.MULTILINE | re.DOTALL)
@@ -208,30 +208,30 @@ def remove_access(connection: Connection) -> bool:
     :raises RequestRefused: it has been edited.
     :raises DatabaseFailure: the server refused.
     """
-    path, old = _hba(connection)
-    block, rest = _split(old)
+    path, old = _read_hba(connection)
+    block, rest = _split_hba(old)
     if block:
         write_file(connection, path, rest)
         reload_configuration(connection)
     return bool(block)
 
 
-def _rules(database: str, allowed: Sequence[Address]) -> Iterator[_Rule]:
+def _build_rules(database: str, allowed: Sequence[Address]) -> Iterator[_HbaRule]:
     # "all" does not match physical replication connections.
     every = ("all", "replication")
-    yield _Rule("local", (database,), AGENT_ROLE, "", "scram-sha-256")
+    yield _HbaRule("local", (database,), AGENT_ROLE, "", "scram-sha-256")
     for address in allowed:
-        yield _Rule("hostssl", (database,), PEER_ROLE, str(address), "scram-sha-256")
+        yield _HbaRule("hostssl", (database,), PEER_ROLE, str(address), "scram-sha-256")
     for role in (AGENT_ROLE, PEER_ROLE, APPLY_ROLE):
-        yield _Rule("local", every, role, "", "reject")
-        yield _Rule("host", every, role, "all", "reject")
+        yield _HbaRule("local", every, role, "", "reject")
+        yield _HbaRule("host", every, role, "all", "reject")
 
 
-def _block(rules: Iterable[_Rule]) -> bytes:
+def _format_block(rules: Iterable[_HbaRule]) -> bytes:
     return b"\n".join([_BEGIN, *(rule.line().encode() for rule in rules), _END, b""])
 
 
-def _hba(connection: Connection) -> tuple[str, bytes]:
+def _read_hba(connection: Connection) -> tuple[str, bytes]:
     path = str(fetch_one(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
@@ -241,7 +241,7 @@ def _hba(connection: Connection) -> tuple[str, bytes]:
     return path, content
 
 
-def _split(content: bytes) -> tuple[list[bytes], bytes]:
+def _split_hba(content: bytes) -> tuple[list[bytes], bytes]:
     """Return the lines of our block, markers included, and what follows it."""
     lines = content.split(b"\n")
     begins, ends = ([at for at, line in enumerate(lines) if line.strip() == mark] for mark in (_BEGIN, _END))
@@ -267,7 +267,7 @@ def hba_error(connection: Connection) -> str:
     return Sentence("line %(number)s: %(error)s", number=row[0], error=row[1]) if row else ""
 
 
-def _difference(connection: Connection, rules: Sequence[_Rule]) -> str:
+def _describe_rule_mismatch(connection: Connection, rules: Sequence[_HbaRule]) -> str:
     # Since PostgreSQL 16 lines may come from other files too.
     order = "rule_number" if connection.info.server_version >= 160000 else "line_number"
     with failures(Sentence("pg_hba.conf cannot be checked")):
@@ -372,14 +372,14 @@ def pin_certificate(connection: Connection, pem: str) -> str:
     :raises RequestRefused: it is not exactly one certificate.
     """
     path = data_file(connection, PEER_CERTIFICATE)
-    content = _one_certificate(pem)
+    content = _parse_single_certificate(pem)
     if read_file(connection, path) != content:
         write_file(connection, path, content)
     return path
 
 
 @lru_cache(maxsize=4)  # descriptors are never closed; certificates rarely change
-def pin_here(pem: str) -> str:
+def pin_certificate_for_client(pem: str) -> str:
     """Return a path to the certificate that is private to this process."""
     descriptor = file_io.memory_file("peer-certificate")
     os.write(descriptor, pem.encode())
@@ -392,9 +392,9 @@ def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, 
     :param addresses: its addresses in the order in which they are tried: sync, then backup.
     :param certificate: path that :func:`pin_certificate` returned.
     """
-    found = checked_addresses(addresses)
+    hosts = parse_addresses(addresses)
     return make_conninfo(
-        host=",".join(map(str, found)),
+        host=",".join(map(str, hosts)),
         port=port,
         dbname=database,
         user=PEER_ROLE,
@@ -451,7 +451,7 @@ _APPLY_UNGRANTED = """
 """
 
 
-def _one_certificate(pem: str) -> bytes:
+def _parse_single_certificate(pem: str) -> bytes:
     try:
         if len(pem) > MAX_CERTIFICATE:
             raise ValueError("too large")

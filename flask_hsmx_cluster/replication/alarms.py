@@ -25,17 +25,17 @@ from .worker_api import GetReport, StartChecks
 
 #: Timeout of the replicator's checks, which also query the peer's database, s.
 CHECK_TIMEOUT_S = 20.0
-POLL_S = 0.1
+POLL_INTERVAL_S = 0.1
 #: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
-FOLLOW_ALARM_S = 5.0
+FOLLOW_ALARM_DELAY_S = 5.0
 #: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
-PROBLEM_ALARM_S = 5.0
+PROBLEM_ALARM_DELAY_S = 5.0
 #: Delay of the alarm that an apply worker is missing, s. PostgreSQL restarts it much sooner.
-GONE_S = 3.0
+MISSING_WORKER_DELAY_S = 3.0
 #: An apply worker has recovered after this time without an error, s.
-CALM_S = 3.0
+RECOVERY_DELAY_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
-WHY_INTERVAL_S = 3.0
+DIAGNOSIS_INTERVAL_S = 3.0
 #: The peer's alarms that already say why a stream is behind.
 _CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
 _AFTER_UPGRADE = Sentence(
@@ -44,7 +44,7 @@ _AFTER_UPGRADE = Sentence(
 )
 
 
-class ApplyWatch:
+class ApplyWorkerMonitor:
     """Detects a stalled apply worker: its error count keeps rising, or it is gone.
 
     One error alone is a lost connection.
@@ -52,16 +52,16 @@ class ApplyWatch:
 
     def __init__(self) -> None:
         self._errors: dict[str, int] = {}
-        self._rises = 0
-        self._rose_at = self._well_at = float("-inf")
+        self._error_increases = 0
+        self._last_error_at = self._running_at = float("-inf")
         self.stopped = False
 
     @property
     def failing(self) -> bool:
         """Whether there are errors; else the worker is gone."""
-        return self._rises > 0
+        return self._error_increases > 0
 
-    def look(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
+    def observe(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
         """Record the state of the streams, and return whether they have stopped.
 
         :param now: s, monotonic.
@@ -72,24 +72,24 @@ class ApplyWatch:
         rose = any(count > self._errors.get(name, count) for name, count in errors.items())
         self._errors = errors
         if not expected or not on:
-            self._rises = 0
-            self._well_at = now
+            self._error_increases = 0
+            self._running_at = now
             self.stopped = False
             return False
         if rose:
-            self._rises = self._rises + 1
-            self._rose_at = now
-        elif now - self._rose_at >= CALM_S:
-            self._rises = 0
+            self._error_increases = self._error_increases + 1
+            self._last_error_at = now
+        elif now - self._last_error_at >= RECOVERY_DELAY_S:
+            self._error_increases = 0
         if all(stream["worker_pid"] for stream in on):
-            self._well_at = now
-        gone = now - self._well_at >= GONE_S
-        self.stopped = gone or self._rises >= 2 or (self.stopped and self._rises > 0)
+            self._running_at = now
+        gone = now - self._running_at >= MISSING_WORKER_DELAY_S
+        self.stopped = gone or self._error_increases >= 2 or (self.stopped and self._error_increases > 0)
         return self.stopped
 
 
 @dataclass(frozen=True)
-class _Trouble:
+class _FollowFailure:
     """Why replication could not start, and since when (boot time, s)."""
 
     error: str
@@ -97,7 +97,7 @@ class _Trouble:
     since: float
 
 
-class DataChecks:
+class ReplicationAlarms:
     """The alarms of the data on this gateway.
 
     :param scope: what the host declares here.
@@ -119,15 +119,15 @@ class DataChecks:
         self._worker = worker
         self._scope = scope
         self._scope_alarms = scope_alarms
-        self._watch = ApplyWatch()
+        self._apply_monitor = ApplyWorkerMonitor()
         self._streams = StreamHealth()
-        self._shown: DatabaseReport = {}
-        self._trouble: _Trouble | None = None
-        self._differ: Alarm | None = None
+        self._report: DatabaseReport = {}
+        self._follow_failure: _FollowFailure | None = None
+        self._scope_alarm: Alarm | None = None
         self._peer_alarms: list[Alarm] = []
         self.registry = AlarmRegistry(store.record)
         self._problem_since: float | None = None
-        self._asked_why = float("-inf")
+        self._diagnosed_at = float("-inf")
         self.last_sent: list[PeerAlarm] = []  #: the alarms last sent to the peer
 
     # -- input --------------------------------------------------------------------------------------------------
@@ -140,47 +140,49 @@ class DataChecks:
         number = self._worker.send(StartChecks(passive=role == "passive"))["number"]
         deadline = time.monotonic() + CHECK_TIMEOUT_S
         while time.monotonic() < deadline:
-            found = self._worker.send(GetReport())["checks"]
-            if found["number"] >= number:
-                return found
-            time.sleep(POLL_S)
+            result = self._worker.send(GetReport())["checks"]
+            if result["number"] >= number:
+                return result
+            time.sleep(POLL_INTERVAL_S)
         raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
-    def seen(self, shown: DatabaseReport, role: str, peer_role: str) -> None:
+    def observe_report(self, current: DatabaseReport, role: str, peer_role: str) -> None:
         """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
         now = boot_time_s()
-        outdated = _outdates_checks(self._shown, shown)
-        self._shown = shown
-        self._streams.update(shown, role, peer_role)
-        following = shown["following"]
+        outdated = _outdates_checks(self._report, current)
+        self._report = current
+        self._streams.update(current, role, peer_role)
+        following = current["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
-            self._trouble = None  # only a passive gateway follows
+            self._follow_failure = None  # only a passive gateway follows
         elif following.get("error") and not under_way:
-            since = self._trouble.since if self._trouble else now
-            self._trouble = _Trouble(following["error"], following.get("remedy", ""), since)
+            since = self._follow_failure.since if self._follow_failure else now
+            self._follow_failure = _FollowFailure(following["error"], following.get("remedy", ""), since)
         elif not under_way:
-            self._trouble = None
-        if not (under_way and self._watch.stopped):  # an attempt to get past the change does not end the alarm
-            self._watch.look(shown["streams"], now, role == "passive" and peer_role == "active" and not under_way)
-        if outdated or (self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S):
-            self._asked_why = now
+            self._follow_failure = None
+        if not (under_way and self._apply_monitor.stopped):  # an attempt to get past the change does not end the alarm
+            self._apply_monitor.observe(
+                current["streams"], now, role == "passive" and peer_role == "active" and not under_way
+            )
+        if outdated or (self._apply_monitor.stopped and now - self._diagnosed_at >= DIAGNOSIS_INTERVAL_S):
+            self._diagnosed_at = now
             self._worker.send(StartChecks(passive=role == "passive"))
 
-    def take_peer_facts(self, facts: PeerDatabaseInfo) -> None:
+    def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
         """Process the peer's scope and alarms."""
-        own, peer = self._names()
-        found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
-        self._differ = (
+        own, peer = self._gateway_names()
+        mismatch = next(preflight.check_scopes(own, self._scope().digests(), peer, info["scope"]), None)
+        self._scope_alarm = (
             None
-            if found is None
-            else Alarm("scopes_differ", "critical", found.text, joined([self._older(), _AFTER_UPGRADE]))
+            if mismatch is None
+            else Alarm("scopes_differ", "critical", mismatch.text, joined([self._upgrade_advice(), _AFTER_UPGRADE]))
         )
-        self.take_peer_alarms(facts["alarms"])
+        self.set_peer_alarms(info["alarms"])
 
-    def take_peer_alarms(self, alarms: Iterable[PeerAlarm]) -> None:
+    def set_peer_alarms(self, alarms: Iterable[PeerAlarm]) -> None:
         """Record the peer's alarms."""
-        _own, peer = self._names()
+        _own, peer = self._gateway_names()
         self._peer_alarms = [
             Alarm(
                 f"peer_{alarm['key']}",
@@ -191,14 +193,14 @@ class DataChecks:
             for alarm in alarms
         ]
 
-    def peer_silent(self, gone: bool = False) -> None:
+    def clear_peer_alarms(self, gone: bool = False) -> None:
         """Drop the alarms of an unreachable peer, which may be over. Its scope stays valid.
 
         :param gone: it has left the cluster.
         """
         self._peer_alarms = []
         if gone:
-            self._differ = None
+            self._scope_alarm = None
 
     # -- alarms -------------------------------------------------------------------------------------------------
 
@@ -210,12 +212,12 @@ class DataChecks:
         now = boot_time_s()
         since = self._problem_since if self._problem_since is not None else now
         self._problem_since = since if problem else None
-        lasting = problem if now - since >= PROBLEM_ALARM_S else None
-        self.registry.update(self._present(lasting), now)
+        lasting = problem if now - since >= PROBLEM_ALARM_DELAY_S else None
+        self.registry.update(self._current_alarms(lasting), now)
 
     def proofs(self) -> Iterator[Proof]:
         """Yield what was last observed of the change streams."""
-        return self._streams.proofs(self._cluster.role(), self._names()[1])
+        return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
     def own_alarms(self) -> list[PeerAlarm]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
@@ -227,15 +229,17 @@ class DataChecks:
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
-        self._shown = {}
-        self._trouble = None
+        self._report = {}
+        self._follow_failure = None
         self._streams = StreamHealth()
-        self.peer_silent(gone=True)
+        self.clear_peer_alarms(gone=True)
         self.registry.clear()
 
-    def _present(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
-        own, peer = self._names()
-        yield from _by_key([finding.as_dict() for finding in disk_space.check(self._shown.get("directory", ""))], own)
+    def _current_alarms(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
+        own, peer = self._gateway_names()
+        yield from _group_into_alarms(
+            [finding.as_dict() for finding in disk_space.check(self._report.get("directory", ""))], own
+        )
         if problem:
             yield Alarm(
                 "data_problem",
@@ -245,35 +249,38 @@ class DataChecks:
             )
             return
         role = self._cluster.role()
-        checked = self._shown["checks"]["findings"] if "checks" in self._shown else []
+        checked = self._report["checks"]["findings"] if "checks" in self._report else []
         findings = [finding for finding in checked if finding["key"] != "database_disk"]  # that was just read anew
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
-        if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
+        if self._follow_failure is not None and boot_time_s() - self._follow_failure.since >= FOLLOW_ALARM_DELAY_S:
             yield Alarm(
                 "not_following",
                 "critical",
                 Sentence(
-                    "%(own)s does not replicate from %(peer)s: %(error)s", own=own, peer=peer, error=self._trouble.error
+                    "%(own)s does not replicate from %(peer)s: %(error)s",
+                    own=own,
+                    peer=peer,
+                    error=self._follow_failure.error,
                 ),
-                self._trouble.remedy
+                self._follow_failure.remedy
                 or Sentence("The gateway retries automatically. Check that PostgreSQL is running on both gateways."),
             )
-        if self._watch.stopped:
-            yield self._stopped(own, peer, findings)
+        if self._apply_monitor.stopped:
+            yield self._apply_stopped_alarm(own, peer, findings)
         yield from self._streams.lock_alarms(own, peer)
         if not any(alarm.key.startswith(_CAUSES_OF_LAG) for alarm in self._peer_alarms):
             yield from self._streams.lag_alarms(own, peer)
         if report := self._streams.report:
             findings += (finding.as_dict() for finding in report.findings)
-        yield from _by_key(findings, own)
-        if self._differ is not None:
-            yield self._differ
+        yield from _group_into_alarms(findings, own)
+        if self._scope_alarm is not None:
+            yield self._scope_alarm
         yield from self._scope_alarms()
         yield from self._peer_alarms
 
-    def _stopped(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
+    def _apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
-        if not self._watch.failing:
+        if not self._apply_monitor.failing:
             return Alarm(
                 "apply_stopped",
                 "critical",
@@ -288,7 +295,7 @@ class DataChecks:
                     peer=peer,
                 ),
             )
-        checks = self._shown.get("checks")
+        checks = self._report.get("checks")
         failure = str(checks.get("failure", "")) if checks else ""
         remedy = str(checks.get("failure_remedy", "")) if checks else ""
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
@@ -313,23 +320,23 @@ class DataChecks:
             remedy or Sentence("Check the latest ERROR in the PostgreSQL log on %(own)s.", own=own),
         )
 
-    def _names(self) -> tuple[str, str]:
+    def _gateway_names(self) -> tuple[str, str]:
         peer = self._cluster.peer()
         return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
-    def _older(self) -> str:
+    def _upgrade_advice(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
-        own_name, peer_name = self._names()
-        facts = self._store.peer()
+        own_name, peer_name = self._gateway_names()
+        peer_info = self._store.peer()
         own = self._config.firmware_version
-        peer = facts.firmware if facts else ""
+        peer = peer_info.firmware if peer_info else ""
         if not peer or peer == own:
             return Sentence(
                 "Both gateways run firmware %(own)s. One is configured differently, or its agent still "
                 "runs the previous firmware.",
                 own=own,
             )
-        older = own_name if _version(own) < _version(peer) else peer_name
+        older = own_name if _version_sort_key(own) < _version_sort_key(peer) else peer_name
         return Sentence(
             "Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
             older=older,
@@ -354,7 +361,7 @@ def _has_compared(report: DatabaseReport) -> bool:
     return rejoined is not None and "compare" in rejoined["ways"].values()
 
 
-def _by_key(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
+def _group_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
     kinds: dict[str, list[FindingJson]] = {}
     for finding in findings:
@@ -368,6 +375,6 @@ def _by_key(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
         yield Alarm(key, severity, joined([text, more]), same[0]["remedy"])
 
 
-def _version(text: str) -> tuple[tuple[int, str], ...]:
+def _version_sort_key(text: str) -> tuple[tuple[int, str], ...]:
     """Return a sort key for versions: ``5.10`` comes after ``5.9``."""
     return tuple((int(part), "") if part.isdecimal() else (-1, part) for part in text.split("."))

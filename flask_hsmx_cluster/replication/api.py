@@ -100,7 +100,7 @@ class SubscriptionStatus(TypedDict):
 
 
 class ResyncSummary(TypedDict):
-    """See :class:`.rejoin.Rejoined`."""
+    """See :class:`.rejoin.RejoinResult`."""
 
     ways: dict[str, str]
     reasons: list[str]

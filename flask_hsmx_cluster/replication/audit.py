@@ -145,11 +145,11 @@ class ServerAudit:
             if self._connection is None or self._connection.closed:
                 self._connection = self._open_own("hsmx_cluster audit")
             self._continuity.take_census(self._connection, self._setup)
-            findings = blocking_first(self._findings(self._connection, self._setup))
+            findings = blocking_first(self._collect_findings(self._connection, self._setup))
             self._result = _Result(tuple(findings), boot_time_s())
 
-    def _findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
-        if obstacles := [*drift.file_errors(connection), *drift.alter_system_refused(connection)]:
+    def _collect_findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
+        if obstacles := [*drift.check_config_files(connection), *drift.alter_system_refused(connection)]:
             yield from obstacles
         else:
             yield from _repair(connection, lambda: drift.restore_settings(connection, setup.listen))
@@ -157,15 +157,15 @@ class ServerAudit:
             yield from (replace(finding, blocking=False) for finding in requirements.check_settings(connection))
         yield from _repair(connection, lambda: _restore_roles(connection))
         yield from _repair(connection, lambda: self._restore_triggers(connection, setup.scope))
-        if errors := list(drift.access_errors(connection)):
+        if errors := list(drift.check_hba_file(connection)):
             yield from errors
         elif peer := setup.peer:
             yield from _repair(connection, lambda: self._restore_access(connection, peer))
-        yield from drift.certificate_missing(connection)
-        yield from drift.writes_hindered(connection, self._host_login.role)
+        yield from drift.check_certificate_files(connection)
+        yield from drift.check_write_settings(connection, self._host_login.role)
         yield from self._host_login.findings()
-        yield from requirements.durability(connection)
-        yield from requirements.untested_version(connection)
+        yield from requirements.check_durability(connection)
+        yield from requirements.check_tested_version(connection)
 
     def _restore_triggers(self, connection: Connection, scope: Scope) -> list[str]:
         version = fetch_one(connection, _TRIGGERS_VERSION)
@@ -179,7 +179,7 @@ class ServerAudit:
         try:
             # After a migration the periodic checks publish the tables again, and guard them too.
             migrated = table_checks.present_scope(connection, self._declared) != scope
-            tables = [] if migrated else write_fence.unprotected(connection, scope)
+            tables = [] if migrated else write_fence.unprotected_tables(connection, scope)
             detoasting = [] if migrated else _detoast_changes(connection, scope)
         except LockNotAvailable:  # a migration is running; the next audit looks again
             return restored
@@ -200,7 +200,7 @@ class ServerAudit:
 
     def _restore_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
         restored = []
-        if access.restore_access(connection, access.checked_addresses([*peer.addresses, *peer.former])):
+        if access.restore_access(connection, access.parse_addresses([*peer.addresses, *peer.former])):
             restored.append("the block in pg_hba.conf")
         if peer.certificate:
             access.pin_certificate(connection, peer.certificate)
@@ -252,7 +252,7 @@ class ServerAudit:
 
 def _detoast_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
     tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
-    return list(long_values.changes(connection, tables))
+    return list(long_values.trigger_statements(connection, tables))
 
 
 def _restore_roles(connection: Connection) -> list[str]:

@@ -311,8 +311,8 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
         names = [table.schema for table in wanted], [table.table for table in wanted]
         relations = connection.execute(_RELATIONS, names).fetchall()
         oids = [row[3] for row in relations]
-        for oid, key, *facts in connection.execute(_INDEXES, (oids,)):
-            indexes[oid].append(Index(tuple(key), *facts))
+        for oid, key, *properties in connection.execute(_INDEXES, (oids,)):
+            indexes[oid].append(Index(tuple(key), *properties))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
             checks[oid][_RESTORED.sub(_as_first_written, definition)] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
@@ -327,7 +327,7 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
     }
 
 
-def published(connection: Connection, publications: Iterable[str], scope: Scope | None = None) -> list[Wanted]:
+def published_tables(connection: Connection, publications: Iterable[str], scope: Scope | None = None) -> list[Wanted]:
     """Return what a database publishes, the cluster's own tables included."""
     with connection.transaction():
         _qualify_names(connection)
@@ -345,21 +345,21 @@ def shared_tables(
 
     :param scope: says which columns are mirrored.
     """
-    return describe(publisher, published(publisher, publications, scope))
+    return describe(publisher, published_tables(publisher, publications, scope))
 
 
-def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
+def describe_counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
     """Describe the local counterparts of the peer's tables.
 
     :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
     """
-    found = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
+    local_tables = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
     remedy = Sentence("Install the same firmware on both gateways. Migrate the passive gateway first.")
     for remote in tables:
-        here = found.get((remote.schema, remote.name))
-        if here is None:
+        local_table = local_tables.get((remote.schema, remote.name))
+        if local_table is None:
             raise SchemaMismatch(Sentence("The table %(remote)s is missing on this gateway.", remote=remote), remedy)
-        if missing := [column for column in remote.columns if column not in here.columns]:
+        if missing := [column for column in remote.columns if column not in local_table.columns]:
             raise SchemaMismatch(
                 Sentence(
                     "The table %(remote)s has no column %(missing)s on this gateway.",
@@ -368,7 +368,7 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
                 ),
                 remedy,
             )
-    return found
+    return local_tables
 
 
 def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
@@ -380,10 +380,10 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
             _TYPES, (list({row[1] for row in rows}),)
         )
     }
-    found: dict[int, dict[str, Column]] = defaultdict(dict)
-    for table, type_oid, name, *facts in rows:
-        found[table][name] = Column(types[type_oid], name, *facts)
-    return found
+    columns_by_table: dict[int, dict[str, Column]] = defaultdict(dict)
+    for table, type_oid, name, *properties in rows:
+        columns_by_table[table][name] = Column(types[type_oid], name, *properties)
+    return columns_by_table
 
 
 def _as_first_written(array: re.Match[str]) -> str:

@@ -17,7 +17,7 @@ from ..logs import Trouble
 from ..sentence import Sentence, joined
 from . import access, disk_space, owner_rights, subscriptions, table_checks
 from .api import CheckResult
-from .catalog import Name, SchemaMismatch, SharedTable, counterparts, published, shared_tables
+from .catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, published_tables, shared_tables
 from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
 from .migration import state as migration_state
 from .names import PUBLICATIONS, SCHEMA
@@ -25,17 +25,17 @@ from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
 from .table_checks import check_tables
-from .table_schema import differences
+from .table_schema import compare_layouts
 from .task import BackgroundTask
-from .write_fence import unprotected
+from .write_fence import unprotected_tables
 
 #: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
-WAL_WARNING = 0.4
-WAL_CRITICAL = 0.8
+WAL_WARNING_FRACTION = 0.4
+WAL_CRITICAL_FRACTION = 0.8
 #: Findings per report. If many tables have the same problem, a few examples suffice.
 MAX_FINDINGS = 60
 #: How much of the server's log is searched for a worker's last error, bytes.
-LOG_READ = 64 * 1024
+MAX_LOG_BYTES = 64 * 1024
 _SLOTS = b"""
 SELECT coalesce(wal_status, ''), safe_wal_size,
        (SELECT setting::bigint * 1024 * 1024 FROM pg_settings WHERE name = 'max_slot_wal_keep_size')
@@ -72,7 +72,7 @@ class CheckReport:
     renew: bool = False
 
 
-def look(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
+def check_database(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
     """Check this gateway's database, and compare its schema with the active gateway's.
 
     :param peer: the active gateway's, if this one is passive and it can be reached.
@@ -86,18 +86,18 @@ def look(connection: Connection, gateway: CheckedGateway, peer: Connection | Non
         now = table_checks.present_scope(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
-        result.findings += _columns_missing(table_checks.located(connection, declared), now)
-        result.findings += _being_copied(connection)
-        result.findings += _kept(connection, gateway)
+        result.findings += _check_missing_columns(table_checks.resolve_schemas(connection, declared), now)
+        result.findings += _check_pending_copies(connection)
+        result.findings += _check_retained_wal(connection, gateway)
         result.findings += disk_space.check(fetch_one(connection, "SHOW data_directory"))
-        missing = unprotected(connection, now)
-        result.renew = bool(missing or now != gateway.scope or subscriptions.adjustments(connection, now))
+        missing = unprotected_tables(connection, now)
+        result.renew = bool(missing or now != gateway.scope or subscriptions.pending_statements(connection, now))
         if missing:
             result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
     if peer is not None and not migration_state.is_pending(connection, peer):  # else not_following has the remedy
-        found = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
-        result.findings += found
-        if not any(finding.blocking for finding in found):
+        schema_findings = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
+        result.findings += schema_findings
+        if not any(finding.blocking for finding in schema_findings):
             result.done += resync_recreated(connection, peer) or subscribe_new_tables(connection, peer, gateway.scope)
     result.findings = blocking_first(result.findings)  # the first of a kind becomes its alarm
     return result
@@ -112,13 +112,17 @@ def compare(connection: Connection, peer: Connection, scope: Scope, name: str, p
     :param peer: to the active gateway's database.
     """
     with failures(Sentence("The tables of the two gateways cannot be compared")):
-        sent = published(peer, PUBLICATIONS, scope)
-        declared = {(table.schema, table.table): table for table in table_checks.of_scope(scope)}
-        here = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
-        return differences(table_checks.layouts(peer, sent), table_checks.layouts(connection, here), peer_name, name)
+        sent = published_tables(peer, PUBLICATIONS, scope)
+        declared = {(table.schema, table.table): table for table in table_checks.table_specs(scope)}
+        local_tables = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
+        return compare_layouts(
+            table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name
+        )
 
 
-def require_same(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> None:
+def require_compatible_schema(
+    connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str
+) -> None:
     """Check that this gateway can store the active gateway's rows, before replication starts.
 
     :raises SchemaMismatch: it cannot; with the reason and the remedy.
@@ -156,16 +160,16 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
     """
     done: list[str] = []
     for stream in subscriptions.streams(connection):
-        subscribed = subscriptions.subscribed(connection, stream.name)
+        subscribed = subscriptions.subscribed_tables(connection, stream.name)
         sent = shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
         new = [table for name, table in sent.items() if name not in subscribed]
-        if not stream.enabled or not new or not all(_shared(scope, table) for table in new):
+        if not stream.enabled or not new or not all(_is_shared(scope, table) for table in new):
             continue
         if not any(still.name == stream.name and still.enabled for still in subscriptions.streams(connection)):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with failures(Sentence("Replication of newly shared tables cannot be started")):
-            for table in counterparts(connection, new).values():
-                _empty(connection, table)
+            for table in describe_counterparts(connection, new).values():
+                _clear_table(connection, table)
             access.grant_apply(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
@@ -179,14 +183,14 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
     return done
 
 
-def _shared(scope: Scope, wanted: SharedTable) -> bool:
+def _is_shared(scope: Scope, wanted: SharedTable) -> bool:
     if wanted.schema == SCHEMA:
         return True  # a newer version of ours publishes one more
-    found = scope.find(wanted.schema, wanted.name)
-    return found is not None and found.kind != "local"
+    table_scope = scope.find(wanted.schema, wanted.name)
+    return table_scope is not None and table_scope.kind != "local"
 
 
-def _empty(connection: Connection, table: SharedTable) -> None:
+def _clear_table(connection: Connection, table: SharedTable) -> None:
     rows = Rows(table)
     with owner_rights.transaction(connection) as owners:
         connection.execute("SET LOCAL session_replication_role = replica")
@@ -197,9 +201,9 @@ def _empty(connection: Connection, table: SharedTable) -> None:
         owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 
-def _being_copied(connection: Connection) -> Iterator[Finding]:
+def _check_pending_copies(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
-        for name, copied in subscriptions.subscribed(connection, subscription).items():
+        for name, copied in subscriptions.subscribed_tables(connection, subscription).items():
             if not copied:
                 yield being_copied(name)
 
@@ -216,11 +220,11 @@ def being_copied(name: Name) -> Finding:
     )
 
 
-def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
+def _check_missing_columns(declared: Scope, present: Scope) -> Iterator[Finding]:
     """Yield declared columns that the host has not created yet."""
     for table in declared.shared():
-        found = present.find(table.schema, table.table)
-        if found and (missing := [column for column in table.columns if column not in found.columns]):
+        present_table = present.find(table.schema, table.table)
+        if present_table and (missing := [column for column in table.columns if column not in present_table.columns]):
             yield Finding(
                 "column_missing",
                 Sentence(
@@ -235,16 +239,16 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
 # Disk space --------------------------------------------------------------------------------------------------------
 
 
-def _kept(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
+def _check_retained_wal(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
     """Check whether the WAL retained for the peer is near its limit."""
     names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
-    for status, left, most in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
-        if finding := wal_finding(status, left, most, gateway.peer_name):
+    for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
+        if finding := wal_finding(status, left, max_bytes, gateway.peer_name):
             yield finding
             return
 
 
-def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Finding | None:
+def wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
     """Return the finding about the WAL retained for the peer, if any.
 
     :param left: how much more may be written, bytes; None without a bound.
@@ -259,10 +263,10 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
                 peer_name=peer_name,
             ),
         )
-    if left is None or most <= 0:
+    if left is None or max_bytes <= 0:
         return None
-    used = 1 - max(0, left) / most
-    if used < WAL_WARNING:
+    used = 1 - max(0, left) / max_bytes
+    if used < WAL_WARNING_FRACTION:
         return None
     return Finding(
         "wal_kept",
@@ -270,13 +274,13 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
             "The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
             peer_name=peer_name,
             used=f"{used:.0%}",
-            mb=most // 10**6,
+            mb=max_bytes // 10**6,
         ),
         Sentence(
             "Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs a full resync.",
             peer_name=peer_name,
         ),
-        blocking=used >= WAL_CRITICAL,
+        blocking=used >= WAL_CRITICAL_FRACTION,
     )
 
 
@@ -292,11 +296,13 @@ def last_failure(connection: Connection) -> str:
     size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
     if not size:  # a pipe, a socket, the journal
         return ""
-    data = fetch_one(connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - LOG_READ), LOG_READ)
+    data = fetch_one(
+        connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - MAX_LOG_BYTES), MAX_LOG_BYTES
+    )
     return last_apply_error(bytes(data).decode(errors="replace"))
 
 
-class Checking(BackgroundTask[CheckResult]):
+class CheckTask(BackgroundTask[CheckResult]):
     """Runs the checks in the background, because the peer may be slow to answer."""
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:
@@ -304,7 +310,7 @@ class Checking(BackgroundTask[CheckResult]):
         self._result = self._idle  # of the run that is under way
         self._open = open_connection
         self._number = 0
-        self._absent = Trouble(log, "The other gateway's tables are compared again")
+        self._peer_unreachable = Trouble(log, "The other gateway's tables are compared again")
 
     def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
         """Start a run unless one is under way, and return the number that its report will have.
@@ -320,10 +326,10 @@ class Checking(BackgroundTask[CheckResult]):
     def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
         with (
             failures(Sentence("The shared tables cannot be inspected")),
-            self._peer(peer_here) or nullcontext() as peer,
+            self._connect_to_peer(peer_here) or nullcontext() as peer,
             self._open() as connection,
         ):
-            report = look(connection, gateway, peer)
+            report = check_database(connection, gateway, peer)
             findings = [finding.as_dict() for finding in report.findings[:MAX_FINDINGS]]
             self._result = CheckResult(
                 number=self._number, findings=findings, done=list(report.done), renew=report.renew, error=""
@@ -335,13 +341,13 @@ class Checking(BackgroundTask[CheckResult]):
         error = outcome.get("error")
         self._state = {**self._result, "error": error if isinstance(error, str) else "", "number": self._number}
 
-    def _peer(self, peer_here: str) -> Connection | None:
+    def _connect_to_peer(self, peer_here: str) -> Connection | None:
         if not peer_here:
             return None
         try:
             connection = connect(peer_here, "hsmx_cluster checks")
         except ClusterError as error:
-            self._absent.failed(f"The other gateway's tables are not compared: {error.message}")
+            self._peer_unreachable.failed(f"The other gateway's tables are not compared: {error.message}")
             return None
-        self._absent.over()
+        self._peer_unreachable.over()
         return connection

@@ -13,7 +13,7 @@ from sqlalchemy.engine import make_url
 
 from ..errors import ConfigError, Finding, RequestRefused
 from . import requirements, schema
-from .access import checked_addresses
+from .access import parse_addresses
 from .config import Credentials
 from .connections import Connection, connect
 from .prepare import Preparation, Removal
@@ -24,7 +24,7 @@ from .scope import Scope
 from .worker_api import LeaveCluster
 
 #: Debian's socket directory and superuser account.
-SOCKETS = "/var/run/postgresql"
+SOCKET_DIRECTORY = "/var/run/postgresql"
 SUPERUSER = "postgres"
 
 
@@ -38,7 +38,7 @@ def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials
     :raises ClusterError: see :func:`flask_hsmx_cluster.replication.prepare.prepare`.
     """
     stored = Credentials.load(credentials)
-    with closing(_superuser(dsn, url)) as connection:
+    with closing(_connect_as_superuser(dsn, url)) as connection:
         done = prepare_server(connection, listen, stored)
     if done.credentials != stored:
         done.credentials.save(credentials)
@@ -74,11 +74,11 @@ def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = 
     :param scope: the scope as JSON, or "".
     """
     declared = Scope.from_json(scope) if scope else Scope()
-    with closing(_superuser(dsn, url)) as connection:
-        return requirements.check(connection, declared.shared_names(), checked_addresses(listen), declared)
+    with closing(_connect_as_superuser(dsn, url)) as connection:
+        return requirements.check(connection, declared.shared_names(), parse_addresses(listen), declared)
 
 
-def _superuser(dsn: str | None, url: str | None) -> Connection:
+def _connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
     if dsn is not None:
         return connect(dsn, "flask cluster database")
     with _as_superuser():
@@ -90,12 +90,12 @@ def local_dsn(url: str | None) -> str:
 
     :raises ConfigError: the host has no database, or it is not PostgreSQL.
     """
-    found = make_url(url) if url else None
-    if found is None or found.get_backend_name() != "postgresql" or not found.database:
+    parsed = make_url(url) if url else None
+    if parsed is None or parsed.get_backend_name() != "postgresql" or not parsed.database:
         raise ConfigError("The app has no PostgreSQL database.", "Set HSMX_CLUSTER_DATABASE_URL, or pass --dsn.")
-    host = found.query.get("host", "")
-    socket = host if isinstance(host, str) and host.startswith("/") else SOCKETS
-    return make_conninfo(host=socket, port=found.port or 5432, dbname=found.database, user=SUPERUSER)
+    host = parsed.query.get("host", "")
+    socket = host if isinstance(host, str) and host.startswith("/") else SOCKET_DIRECTORY
+    return make_conninfo(host=socket, port=parsed.port or 5432, dbname=parsed.database, user=SUPERUSER)
 
 
 @contextmanager

@@ -103,7 +103,7 @@ class CommitControl:
     def adopt(self, connection: Connection) -> bool:
         """Return the requested mode. Without a request, keep the mode that the server has."""
         if self._request is None:
-            self.request(connection, SUBSCRIPTION in commit_mode.names(connection))
+            self.request(connection, SUBSCRIPTION in commit_mode.read_standby_names(connection))
         return bool(self.synchronous)
 
     def suspend(self) -> None:
@@ -186,7 +186,7 @@ class CommitControl:
 
     def _restore_name(self, connection: Connection, request: _Request) -> bool:
         """Put the name back if somebody has changed it, and return whether it is in force."""
-        configured, in_force = commit_mode.names(connection)
+        configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
             return True
@@ -200,7 +200,7 @@ class CommitControl:
         deadline = boot_time_s() + RELOAD_TIMEOUT_S
         while in_force != request.name and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
-            configured, in_force = commit_mode.names(connection)
+            configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
         return in_force == request.name

@@ -28,7 +28,7 @@ FROM (SELECT 'DATABASE', datname, 'on', oid, 0::oid FROM pg_database WHERE datna
 """
 
 
-def server_waits(connection: Connection) -> bool:
+def has_default_commit_mode(connection: Connection) -> bool:
     """Return whether the server's configuration has PostgreSQL's default. Any other value is the host's choice."""
     return fetch_one(connection, _OF_SERVER, SETTING) in (None, "on")
 

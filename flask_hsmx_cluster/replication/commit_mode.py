@@ -29,20 +29,20 @@ _NAMES = b"""SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(n
     ORDER BY seqno DESC LIMIT 1), ''), current_setting('synchronous_standby_names')"""
 log = logging.getLogger(__name__)
 #: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
-LOOK_INTERVAL_S = 0.05
-LOOK_SELDOM_S = 1.0
+FAST_POLL_INTERVAL_S = 0.05
+SLOW_POLL_INTERVAL_S = 1.0
 _FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE d.datname = current_database() AND subname = %s AND subenabled"""
 _PEER_MODE = b"""SELECT current_setting('synchronous_standby_names') = %s,
     (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
 #: The lag must shrink linearly to zero within this time, s.
-CATCH_UP_S: Final = 5.0
+CATCH_UP_TARGET_S: Final = 5.0
 #: Each transaction is slowed by this much at most, ms.
-MAX_MS: Final = 50
+MAX_DELAY_MS: Final = 50
 #: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
-GIVE_UP_S: Final = 30.0
+THROTTLE_TIMEOUT_S: Final = 30.0
 #: Throttling expires unless it is renewed within this time, s.
-THROTTLE_EXPIRES_S: Final = 1.0
+THROTTLE_LEASE_S: Final = 1.0
 _FOLLOWER_QUERY: Final = b"""
 SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_insert_lsn() AND CASE
            WHEN current_setting('synchronous_standby_names') = '' THEN %s::pg_lsn <= r.replay_lsn
@@ -74,18 +74,18 @@ class Follower:
     wal_status: str
 
 
-def names(connection: Connection) -> tuple[str, str]:
+def read_standby_names(connection: Connection) -> tuple[str, str]:
     """Return the synchronous name in the configuration files, and the one in force in this session."""
     [(configured, in_force)] = connection.execute(_NAMES, prepare=True).fetchall()
     return configured, in_force
 
 
-def name(connection: Connection) -> str:
+def configured_standby_name(connection: Connection) -> str:
     """Return the synchronous name that was set last, "" for asynchronous commits.
 
     Read from the file: for some milliseconds after it was set, a session still shows the one before.
     """
-    return names(connection)[0]
+    return read_standby_names(connection)[0]
 
 
 def set_name(connection: Connection, standby: str) -> None:
@@ -93,7 +93,7 @@ def set_name(connection: Connection, standby: str) -> None:
 
     It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.
     """
-    configured, in_force = names(connection)
+    configured, in_force = read_standby_names(connection)
     if configured == in_force == standby:
         return
     if configured != standby or not configured:  # a syntax error hides the configured name
@@ -151,7 +151,7 @@ class FlushControl:
         self._slots = slots
         self._peer_id = peer_id
         self._thread: threading.Thread | None = None
-        self._parted = Trouble(log, "This gateway's data continues the active gateway's again")
+        self._diverged = Trouble(log, "This gateway's data continues the active gateway's again")
 
     def ensure_running(self, restart: bool = False) -> None:
         """Start the thread unless it is running.
@@ -170,7 +170,7 @@ class FlushControl:
                 self._open_peer() as peer,
             ):
                 if self._may_follow(own, peer):
-                    self._keep(own, peer)
+                    self._follow_commit_mode(own, peer)
         except ClusterError as error:
             log.debug("%s", error.message)  # retried within a second
 
@@ -178,18 +178,18 @@ class FlushControl:
         """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
         timelines.begin(own)
         streams = subscriptions.streams(own)
-        begun = timelines.numbered(peer)
+        begun = timelines.has_incarnation(peer)
         reasons = [
-            timelines.went_back(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
+            timelines.detect_older_publisher(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
             for stream in streams
         ]
-        there = next(filter(None, reasons), "")
-        here = timelines.followed_older(own, peer)
-        if there:
-            self._parted.failed(f"The active gateway went back in time: {there}")
-        if here:
-            self._parted.failed(f"This gateway went back in time: {here}")
-        if there or here:
+        peer_went_back = next(filter(None, reasons), "")
+        own_went_back = timelines.detect_older_follower(own, peer)
+        if peer_went_back:
+            self._diverged.failed(f"The active gateway went back in time: {peer_went_back}")
+        if own_went_back:
+            self._diverged.failed(f"This gateway went back in time: {own_went_back}")
+        if peer_went_back or own_went_back:
             subscriptions.disable(own)
             return False
         if not begun:  # the peer's server has just started; its WAL may be inconclusive
@@ -197,9 +197,9 @@ class FlushControl:
         peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
         return bool(streams)
 
-    def _keep(self, own: Connection, peer: Connection) -> None:
+    def _follow_commit_mode(self, own: Connection, peer: Connection) -> None:
         before = False
-        notified_at = -LOOK_SELDOM_S
+        notified_at = -SLOW_POLL_INTERVAL_S
 
         def notified(_: object) -> None:
             nonlocal notified_at
@@ -211,25 +211,25 @@ class FlushControl:
             flushes = fetch_one(own, _FLUSHES.decode(), SUBSCRIPTION)
             if flushes is None:
                 return
-            timelines.note(own, peer)
+            timelines.record_position(own, peer)
             slots = self._slots()
             waits, kept = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
                 False,
                 len(slots),
             )
             if kept < len(slots):
-                self._parted.failed("The other gateway no longer has the changes that this gateway needs")
+                self._diverged.failed("The other gateway no longer has the changes that this gateway needs")
                 subscriptions.pause(own)
                 return
-            self._parted.over()
+            self._diverged.over()
             # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.
             if waits != flushes and (waits or not before):
                 flush_each_commit(own, waits)
             before = waits
-            if not waits and time.monotonic() - notified_at < LOOK_SELDOM_S:
-                time.sleep(LOOK_INTERVAL_S)  # it is in force in a moment
+            if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
+                time.sleep(FAST_POLL_INTERVAL_S)  # it is in force in a moment
             else:
-                select.select([peer], [], [], LOOK_SELDOM_S)
+                select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
 
 
 def flush_each_commit(own: Connection, on: bool) -> None:
@@ -257,8 +257,8 @@ class WriteThrottle:
         self._began: float | None = None
         self._low_at = 0.0
 
-    def look(self, at: float, written: int, applied: int | None) -> int:
-        """Return by how much each transaction is to be slowed until the next look, ms.
+    def update(self, at: float, written: int, applied: int | None) -> int:
+        """Return by how much each transaction is to be slowed until the next update, ms.
 
         :param at: monotonic time, s.
         :param written: position of this gateway's log, bytes.
@@ -280,10 +280,10 @@ class WriteThrottle:
         if left < self._low:
             self._low = left
             self._low_at = at
-        if at - self._low_at > GIVE_UP_S:
+        if at - self._low_at > THROTTLE_TIMEOUT_S:
             self.ms = 0
-        elif left > self._first * (1 - (at - self._began) / CATCH_UP_S):
-            self.ms = min(max(1, self.ms * 2), MAX_MS)
+        elif left > self._first * (1 - (at - self._began) / CATCH_UP_TARGET_S):
+            self.ms = min(max(1, self.ms * 2), MAX_DELAY_MS)
         else:
             self.ms //= 2
         return self.ms
@@ -306,11 +306,11 @@ class FollowerMonitor:
         self._notice_name = notice_name
         self._connection = connection
         self._setup = setup
-        self._seen_lsn = "0/0"
+        self._previous_lsn = "0/0"
         self._throttle = WriteThrottle()
         self._throttled_ms: int | None = None  #: the delay last set in the database
 
-    def look(self) -> FollowerReport:
+    def poll(self) -> FollowerReport:
         """Return the peer's replication state.
 
         ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
@@ -320,36 +320,36 @@ class FollowerMonitor:
         connection = self._connection()
         setup = self._setup()
         slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
-        found = follower(connection, slot)
+        replica = follower(connection, slot)
         row = connection.execute(
-            _FOLLOWER_QUERY, (self._seen_lsn, FOLLOWS, self._seen_lsn, slot), prepare=True
+            _FOLLOWER_QUERY, (self._previous_lsn, FOLLOWS, self._previous_lsn, slot), prepare=True
         ).fetchone()
         seen_lsn, follows, joined, written, applied, standby = row or ("0/0", False, None, 0, None, "")
         if row:
             self._notice_name(standby)
         # Commits may wait only once the peer's initial copy is recorded here. Otherwise this gateway would be
         # overwritten after a crash, and its unreplicated writes would not be quarantined.
-        caught_up = bool(found.streaming and follows and joined)
+        caught_up = bool(replica.streaming and follows and joined)
         system = setup.peer.system if setup.peer is not None else ""
-        if found.streaming and row and system and joined != system:
+        if replica.streaming and row and system and joined != system:
             # Positions of another database's log mean nothing in this one's.
             connection.execute(_JOINED, (system,), prepare=True)
-        self._seen_lsn = seen_lsn
-        brake_ms = self._slow(connection, written, applied if setup.synchronous else None)
+        self._previous_lsn = seen_lsn
+        brake_ms = self._apply_throttle(connection, written, applied if setup.synchronous else None)
         return FollowerReport(
-            streaming=found.streaming,
-            lag_bytes=found.lag_bytes,
-            kept_bytes=found.kept_bytes,
-            wal_status=found.wal_status,
+            streaming=replica.streaming,
+            lag_bytes=replica.lag_bytes,
+            kept_bytes=replica.kept_bytes,
+            wal_status=replica.wal_status,
             caught_up=caught_up,
             filled=bool(row is None or joined),
             brake_ms=brake_ms,
         )
 
-    def _slow(self, connection: Connection, written: int, applied: int | None) -> int:
-        ms = self._throttle.look(time.monotonic(), written, applied)
+    def _apply_throttle(self, connection: Connection, written: int, applied: int | None) -> int:
+        ms = self._throttle.update(time.monotonic(), written, applied)
         if ms or ms != self._throttled_ms:
-            write_fence.throttle(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_EXPIRES_S)
+            write_fence.throttle(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_LEASE_S)
         if bool(ms) != bool(self._throttled_ms):
             log.info("Writes are throttled until the other gateway has caught up" if ms else "Throttling has ended")
         self._throttled_ms = ms

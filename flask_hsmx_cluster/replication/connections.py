@@ -78,7 +78,7 @@ Connection = psycopg.Connection[TupleRow]
 CONNECT_TIMEOUT_S = 2
 #: Options of the cluster's sessions. Commits are local: these sessions control synchronous commit and must not wait for
 #: it. They run as superuser, so the host's objects must never shadow built-in ones, even temporary ones.
-SESSION = (
+SESSION_OPTIONS = (
     "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning "
     "-c search_path=pg_catalog,pg_temp "
     # JIT-compiling a catalog query takes longer than running it.
@@ -93,7 +93,7 @@ SESSION = (
     "-c xmlbinary=base64 -c lc_monetary=C"
 )
 #: Advancing a slot would log three lines each time.
-QUIET = " -c log_min_messages=fatal"
+QUIET_OPTIONS = " -c log_min_messages=fatal"
 #: Connection parameters that quickly detect a peer that has lost power.
 FAST_KEEPALIVES: dict[str, Any] = {
     "keepalives_idle": 1,
@@ -138,10 +138,10 @@ def is_conflict(failure: str) -> bool:
     return bool(re.match(_CONFLICT, failure))
 
 
-def table_in(context: str) -> str:
+def table_in_context(context: str) -> str:
     """Return the table that an error's context names; "" if none."""
-    found = _CONTEXT_TABLE.search(context)
-    return found[1] or found[2] if found else ""
+    match = _CONTEXT_TABLE.search(context)
+    return match[1] or match[2] if match else ""
 
 
 def last_apply_error(log: str) -> str:
@@ -149,7 +149,7 @@ def last_apply_error(log: str) -> str:
 
     The log also contains user data, so parsing is a single pass whatever the content.
     """
-    found = reason = table = prefix = part = ""
+    last_error = reason = table = prefix = part = ""
     for line in log.split("\n"):
         if not line.startswith("\t"):  # a tab marks a continuation line
             if begins := _LOG_ERROR.search(line):
@@ -160,11 +160,11 @@ def last_apply_error(log: str) -> str:
             else:
                 part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
-            table = table_in(line) or table
-            found = with_table(reason, table) if _APPLY_CONTEXT in line else found
+            table = table_in_context(line) or table
+            last_error = with_table(reason, table) if _APPLY_CONTEXT in line else last_error
         elif (ended := _WORKER_EXIT.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
-            found = with_table(reason, table)
-    return found
+            last_error = with_table(reason, table)
+    return last_error
 
 
 class DatabaseFailure(ClusterError):
@@ -190,7 +190,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
             connect_timeout=CONNECT_TIMEOUT_S,
             client_encoding="UTF8",  # otherwise psycopg returns bytes from a SQL_ASCII server
             application_name=name,
-            options=SESSION + (QUIET if quiet else ""),
+            options=SESSION_OPTIONS + (QUIET_OPTIONS if quiet else ""),
             **parameters,
         )
         try:
@@ -221,30 +221,30 @@ def failures(what: str) -> Iterator[None]:
         if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
             remedy = Sentence("Run `flask cluster database prepare` as root.")
         raise DatabaseFailure(
-            _reported(what, line) if error.sqlstate else _connection_error(what, line), remedy
+            _format_failure(what, line) if error.sqlstate else _connection_error(what, line), remedy
         ) from None
     except psycopg.Error as error:
-        line = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
+        line = with_table(_first_line(error), table_in_context(error.diag.context or "") or error.diag.table_name or "")
         raise DatabaseFailure(
-            _reported(what, line), remedy_for(line) or Sentence("Check the PostgreSQL log.")
+            _format_failure(what, line), remedy_for(line) or Sentence("Check the PostgreSQL log.")
         ) from None
 
 
-def _reported(what: str, detail: str) -> str:
+def _format_failure(what: str, detail: str) -> str:
     return Sentence("%(what)s. PostgreSQL reports: %(detail)s.", what=what, detail=detail.rstrip("."))
 
 
 def _connection_error(what: str, line: str) -> str:
     """Replace the driver's message with its cause in words, or with the server's reason for refusing the login."""
     if refusal := line.partition("FATAL:")[2]:
-        return _reported(what, refusal.strip())
+        return _format_failure(what, refusal.strip())
     for pattern, cause in _CAUSES.items():
         if re.search(pattern, line):
             server = _SERVER.search(line)
             return Sentence(
                 "%(what)s: %(cause)s.", what=what, cause=joined([cause, f"({server[1]})" if server else ""])
             )
-    return _reported(what, line)
+    return _format_failure(what, line)
 
 
 def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:

@@ -195,7 +195,7 @@ class Continuity:
             return
         log.warning("The other gateway has not taken over. This gateway continues with its restored database")
         Sequences(connection, setup.scope).move(connection)
-        self._join(connection, setup.peer.system if setup.peer else "")
+        self._record_joined_system(connection, setup.peer.system if setup.peer else "")
 
     def end_wait(self) -> None:
         """This gateway is no longer active."""
@@ -204,9 +204,9 @@ class Continuity:
     def prepare_to_follow(self, connection: Connection, peer_system: str) -> None:
         """Have a database that may be ahead compared rather than copied, so that its own writes are quarantined."""
         if self._condition is Condition.RESTORED_AHEAD:
-            self._join(connection, peer_system)
+            self._record_joined_system(connection, peer_system)
 
-    def _join(self, connection: Connection, peer_system: str) -> None:
+    def _record_joined_system(self, connection: Connection, peer_system: str) -> None:
         # With any value, a missing slot stays missing and shows the resync that changes were lost.
         connection.execute(_SET_JOINED, (peer_system or "0",))
         self._condition = Condition.SOUND
@@ -263,7 +263,7 @@ def _unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> Data
 
 def _adopt(connection: Connection, setup: ReplicatorConfig, census: Census) -> None:
     """Record a replaced database and its condition, and drop what referred to the former one. Can be repeated."""
-    condition = _assess(connection, setup, census)
+    condition = _assess_condition(connection, setup, census)
     log.warning("The database is not the one that this gateway had. Its condition: %s", condition)
     with connection.transaction():
         if not schema.node_id(connection):  # restored without rows, the schema does not know its own version
@@ -277,7 +277,7 @@ def _adopt(connection: Connection, setup: ReplicatorConfig, census: Census) -> N
     subscriptions.drop_all_slots(connection)
 
 
-def _assess(connection: Connection, setup: ReplicatorConfig, census: Census) -> Condition:
+def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: Census) -> Condition:
     if schema.node_id(connection) != setup.node_id or _is_copying(connection):
         return Condition.LOST
     owner_rights.install(connection)  # the dump may be an older version's
@@ -287,7 +287,7 @@ def _assess(connection: Connection, setup: ReplicatorConfig, census: Census) -> 
     if (earlier := _stored_condition(connection)) is not Condition.SOUND:
         return earlier
     # The upgrade has kept the subscriptions of a passive gateway, and the commit mode of an active one.
-    peer_had_all = subscriptions.streams(connection) or commit_mode.name(connection)
+    peer_had_all = subscriptions.streams(connection) or commit_mode.configured_standby_name(connection)
     return Condition.RESTORED if peer_had_all else Condition.RESTORED_AHEAD
 
 

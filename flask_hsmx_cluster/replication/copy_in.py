@@ -64,13 +64,13 @@ def load(owner: Owner, table: sql.Identifier, columns: Sequence[str], data: Data
         return _copy(connection, table, columns, data, binary)
 
     name = digest([table.as_string(connection), *columns])
-    typed = _staging(connection, f"hsmx_typed_{name}", sql.SQL("SELECT {} FROM {}").format(names, table))
+    typed = _create_staging_table(connection, f"hsmx_typed_{name}", sql.SQL("SELECT {} FROM {}").format(names, table))
     if _is_plain(connection, typed, columns):
         staging = typed
         rows = sql.SQL("TABLE {}").format(typed)
     else:  # a row literal is parsed as COPY would do it, whatever casts the host has defined
         texts = listed(sql.SQL("NULL::text AS {}").format(sql.Identifier(column)) for column in columns)
-        staging = _staging(connection, f"hsmx_text_{name}", sql.SQL("SELECT {}").format(texts))
+        staging = _create_staging_table(connection, f"hsmx_text_{name}", sql.SQL("SELECT {}").format(texts))
         parsed = "SELECT (parsed).* FROM (SELECT ROW({})::pg_catalog.text::{} AS parsed FROM {} OFFSET 0) AS t"
         rows = sql.SQL(parsed).format(names, typed, staging)
     _copy(connection, staging, columns, data, binary)
@@ -79,7 +79,7 @@ def load(owner: Owner, table: sql.Identifier, columns: Sequence[str], data: Data
     return count
 
 
-def _staging(connection: Connection, name: str, shape: sql.Composed) -> sql.Identifier:
+def _create_staging_table(connection: Connection, name: str, shape: sql.Composed) -> sql.Identifier:
     """Return an empty temporary table with a query's columns. It is reused: a dropped table would keep its locks."""
     table = sql.Identifier("pg_temp", name)
     if not fetch_one(connection, _IS_OURS, f"pg_temp.{name}"):

@@ -19,12 +19,23 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 from ..errors import ConfigError, Finding
 from ..sentence import Sentence
 from .patterns import best_match, is_pattern
-from .rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
+from .rules import (
+    KEYWORDS,
+    NOT_DECLARED,
+    RULES,
+    STILL_SHARED,
+    Declaration,
+    Local,
+    Rule,
+    Shared,
+    declaration_reason,
+    rule_for,
+)
 from .scope import Scope, TableScope, condition_columns
 from .secret_columns import is_secret
 
 #: Key of ``info`` under which tables and columns are declared.
-INFO = "cluster"
+INFO_KEY = "cluster"
 
 #: Types whose values are never stored out of line.
 _SHORT = (
@@ -71,15 +82,17 @@ def read(
     registry = _Registry(declarations or {}, models)
     choices = {table: _choose(table, registry.take(table), rules) for table in models}
     for table in _needed_as_shared(choices):
-        choices[table] = _Choice(Shared(), NOT_DECLARED, _shared_by_necessity(table))
-    scopes = {table: _table_scope(table, choice.declaration, choice.why) for table, choice in choices.items()}
-    apart = tuple(_second_database(elsewhere or {}, registry, rules))
+        choices[table] = _Choice(Shared(), NOT_DECLARED, _forced_shared_finding(table))
+    scopes = {table: _build_table_scope(table, choice.declaration, choice.why) for table, choice in choices.items()}
+    apart = tuple(_check_other_databases(elsewhere or {}, registry, rules))
     findings = (*apart, *(choice.finding for choice in choices.values() if choice.finding))
     scope = Scope(
         tuple(sorted((*scopes.values(), *registry.without_model()), key=lambda table: table.name)),
         findings,
         registry.patterns,
-        tuple(_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
+        tuple(
+            _build_table_scope(table, Shared(), STILL_SHARED) for table, choice in choices.items() if choice.tentative
+        ),
     )
     warnings = list(findings)
     for table, table_scope in scopes.items():
@@ -124,38 +137,39 @@ def _full_name(name: object, tables: set[str]) -> str:
     return name if "." in name and name not in tables else f"public.{name}"
 
 
-def _declaration(table: str, found: object) -> Shared | Local:
+def _parse_declaration(table: str, declaration: object) -> Shared | Local:
     """Validate a declaration, and convert a keyword to its object.
 
     :raises ConfigError: it is malformed.
     """
-    if isinstance(found, str) and found in WORDS:
-        return WORDS[found]
-    if not isinstance(found, Shared | Local):
+    if isinstance(declaration, str) and declaration in KEYWORDS:
+        return KEYWORDS[declaration]
+    if not isinstance(declaration, Shared | Local):
         raise ConfigError(
-            f"Table {table}: {found!r:.80} is not a valid declaration.",
+            f"Table {table}: {declaration!r:.80} is not a valid declaration.",
             "Declare 'shared', 'bulk', 'local', Shared(...) or Local(...).",
         )
-    if isinstance(found, Shared):
-        for field, names in (("key", found.key), ("local", found.local), ("label", found.label)):
+    if isinstance(declaration, Shared):
+        for field, names in (("key", declaration.key), ("local", declaration.local), ("label", declaration.label)):
             if not isinstance(names, tuple | list) or not all(isinstance(name, str) for name in names):
                 raise ConfigError(
                     f"Table {table}, {field}: must be a tuple of column names.",
                     "A tuple with one item needs a comma: ('name',).",
                 )
-        if not isinstance(found.mirrored, tuple | list) or any(
-            not isinstance(pair, tuple | list) or [type(name) for name in pair] != [str, str] for pair in found.mirrored
+        if not isinstance(declaration.mirrored, tuple | list) or any(
+            not isinstance(pair, tuple | list) or [type(name) for name in pair] != [str, str]
+            for pair in declaration.mirrored
         ):
             raise ConfigError(
                 f"Table {table}, mirrored: must be a tuple of pairs of column names.",
                 "A tuple with one pair needs a comma: (('own_ip', 'peer_ip'),).",
             )
-        if secret := next(filter(is_secret, found.label), None):
+        if secret := next(filter(is_secret, declaration.label), None):
             raise ConfigError(
                 f"Table {table}, label: the column {secret!r:.80} looks like a password or secret.",
                 "Choose another column: labels appear in events and logs.",
             )
-    return found
+    return declaration
 
 
 class _Registry:
@@ -163,12 +177,14 @@ class _Registry:
 
     def __init__(self, declarations: Mapping[str, Declaration], models: list[Table]) -> None:
         public = {table.name for table in models if not table.schema}
-        self._by_name = {_full_name(name, public): _declaration(name, value) for name, value in declarations.items()}
+        self._by_name = {
+            _full_name(name, public): _parse_declaration(name, value) for name, value in declarations.items()
+        }
         if len(self._by_name) < len(declarations):
             raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
         modelled = set(map(name_of, models))
         self._by_pattern = {
-            _unknown_table(name, declaration): self._by_name.pop(name)
+            _scope_without_model(name, declaration): self._by_name.pop(name)
             for name, declaration in list(self._by_name.items())
             if is_pattern(name) and name not in modelled
         }
@@ -180,13 +196,13 @@ class _Registry:
         :param replicated: it is in the shared database. No pattern shares a table of another one.
         """
         by_name = self._by_name.pop(name_of(table), None)
-        if INFO in table.info and by_name is not None:
+        if INFO_KEY in table.info and by_name is not None:
             raise ConfigError(
                 f"Table {name_of(table)} is declared by its info and by the scope of the extension.",
                 "Declare it in one place.",
             )
-        if INFO in table.info:
-            return _declaration(name_of(table), table.info[INFO])
+        if INFO_KEY in table.info:
+            return _parse_declaration(name_of(table), table.info[INFO_KEY])
         if by_name is not None:
             return by_name
         pattern = best_match(self.patterns, schema_of(table), table.name)
@@ -194,7 +210,7 @@ class _Registry:
 
     def without_model(self) -> list[TableScope]:
         """Return the named tables that no model has taken."""
-        return [_unknown_table(name, declaration) for name, declaration in self._by_name.items()]
+        return [_scope_without_model(name, declaration) for name, declaration in self._by_name.items()]
 
 
 @dataclass(frozen=True)
@@ -214,13 +230,13 @@ class _Choice:
 def _choose(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _Choice:
     """Return what applies to a table. The host's declaration overrides the rules; the default is shared."""
     if declared is not None:
-        return _Choice(declared, declared_why(declared))
+        return _Choice(declared, declaration_reason(declared))
     rule = next((rule for rule in rules if rule.fits(table.name)), None)
     if rule is None:
-        return _Choice(Shared(), NOT_DECLARED, _named_like_local(table, rules))
+        return _Choice(Shared(), NOT_DECLARED, _check_local_sounding_name(table, rules))
     if isinstance(rule.declaration, Shared) and rule.declaration.rows and not _can_filter(table, rule.declaration):
         why = Sentence("rule: %(why)s", why=Sentence("an interface's own address belongs to one gateway"))
-        return _Choice(Local(), why, _local_without_filter(table, rule.declaration), tentative=True)
+        return _Choice(Local(), why, _unfilterable_finding(table, rule.declaration), tentative=True)
     why = Sentence("rule: %(why)s", why=rule.declaration.why)
     return _Choice(rule.declaration, why, tentative=rule.fits_variant(table.name))
 
@@ -228,17 +244,17 @@ def _choose(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ..
 def _can_filter(table: Table, declaration: Shared) -> bool:
     """Return whether a rule's row filter, which compares text, works on a table."""
     try:
-        _check_table(table, _table_scope(table, declaration, ""))
+        _check_table(table, _build_table_scope(table, declaration, ""))
     except ConfigError:
         return False
-    columns = _columns(table)
+    columns = _columns_by_name(table)
     return not any(isinstance(columns[name].type, types.Integer) for name in condition_columns(declaration.rows))
 
 
 def _needed_as_shared(choices: Mapping[Table, _Choice]) -> list[Table]:
     """Return the tentatively local tables that shared rows refer to, or whose columns are declared one by one."""
     tentative = [table for table, choice in choices.items() if choice.tentative]
-    needed = [table for table in tentative if any(INFO in column.info for column in table.columns)]
+    needed = [table for table in tentative if any(INFO_KEY in column.info for column in table.columns)]
     shared = [
         (table, choice.declaration) for table, choice in choices.items() if isinstance(choice.declaration, Shared)
     ]
@@ -259,7 +275,7 @@ def _referenced_tables(table: Table, local_columns: set[str]) -> Iterator[Table]
                 yield constraint.referred_table
 
 
-def _named_like_local(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
+def _check_local_sounding_name(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
     """Return a finding if a rule's word stands later in a table's name: ``config_backup``, but ``guest_language``."""
     endings = (table.name[word.start() :] for word in _LATER_WORD.finditer(table.name))
     if not any(isinstance(rule_for(ending, rules), Local) for ending in endings):
@@ -269,32 +285,36 @@ def _named_like_local(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
         "second gateway's rows.",
         table=name_of(table),
     )
-    return _undeclared(table, text, Sentence("Declare it local or shared."))
+    return _undeclared_finding(table, text, Sentence("Declare it local or shared."))
 
 
-def _shared_by_necessity(table: Table) -> Finding:
+def _forced_shared_finding(table: Table) -> Finding:
     text = Sentence(
         "By its name, table %(table)s belongs to one gateway. It is shared because shared rows refer to it, or "
         "because some of its columns are declared. Joining replaces the second gateway's rows.",
         table=name_of(table),
     )
-    return _undeclared(table, text, Sentence("Declare it shared, or declare it and the references to it local."))
+    return _undeclared_finding(
+        table, text, Sentence("Declare it shared, or declare it and the references to it local.")
+    )
 
 
-def _local_without_filter(table: Table, declaration: Shared) -> Finding:
+def _unfilterable_finding(table: Table, declaration: Shared) -> Finding:
     text = Sentence(
         "Table %(table)s is local, because its key does not allow sharing only the rows with %(rows)s.",
         table=name_of(table),
         rows=declaration.rows,
     )
-    return _undeclared(table, text, Sentence("Declare it local or shared, or declare which of its rows are shared."))
+    return _undeclared_finding(
+        table, text, Sentence("Declare it local or shared, or declare which of its rows are shared.")
+    )
 
 
-def _undeclared(table: Table, text: str, remedy: str) -> Finding:
+def _undeclared_finding(table: Table, text: str, remedy: str) -> Finding:
     return Finding("table_undeclared", text, remedy, name_of(table), blocking=False)
 
 
-def _columns(table: Table) -> dict[str, Column[Any]]:
+def _columns_by_name(table: Table) -> dict[str, Column[Any]]:
     """Return columns by their names in the database. A model may know them by other keys."""
     return {column.name: column for column in table.columns}
 
@@ -302,63 +322,65 @@ def _columns(table: Table) -> dict[str, Column[Any]]:
 def _local_columns(table: Table, declared: Shared) -> set[str]:
     local = set(declared.local)
     for column in table.columns:
-        if INFO in column.info and column.info[INFO] not in ("local", "shared"):
+        if INFO_KEY in column.info and column.info[INFO_KEY] not in ("local", "shared"):
             raise ConfigError(
-                f"Column {name_of(table)}.{column.name}: {column.info[INFO]!r:.80} is not a valid declaration.",
+                f"Column {name_of(table)}.{column.name}: {column.info[INFO_KEY]!r:.80} is not a valid declaration.",
                 "Declare 'local' or 'shared'.",
             )
-        if column.info.get(INFO) == "local":
+        if column.info.get(INFO_KEY) == "local":
             local.add(column.name)
     return local
 
 
-def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
+def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> TableScope:
     schema = schema_of(table)
     key = tuple(column.name for column in table.primary_key)
-    if isinstance(found, Local):
+    if isinstance(declaration, Local):
         for column in table.columns:
-            if column.info.get(INFO, "local") != "local":
+            if column.info.get(INFO_KEY, "local") != "local":
                 raise ConfigError(
                     f"Column {name_of(table)}.{column.name} is not declared local, but its table is.",
                     "Declare the table as Shared(local=(...)).",
                 )
         return TableScope(schema, table.name, "local", key=key, why=why)
-    local = _local_columns(table, found)
-    pairs = tuple((first, other) for first, other in found.mirrored)
-    named = {"key": found.key, "local": sorted(local), "mirrored": sum(pairs, ()), "label": found.label}
+    local = _local_columns(table, declaration)
+    pairs = tuple((first, other) for first, other in declaration.mirrored)
+    named = {"key": declaration.key, "local": sorted(local), "mirrored": sum(pairs, ()), "label": declaration.label}
     for field, names in named.items():
         for name in names:
-            if name not in _columns(table):
+            if name not in _columns_by_name(table):
                 raise ConfigError(
                     f"Table {name_of(table)}, {field}: there is no column {name!r:.80}.",
                     "Use the column's name in the database.",
                 )
-    for name in found.key or key:
+    for name in declaration.key or key:
         if name in local:
-            raise _refuse(table, "local", f"the column {name!r} is in the table's key.", "Key columns must be shared.")
+            raise _refuse_field(
+                table, "local", f"the column {name!r} is in the table's key.", "Key columns must be shared."
+            )
     return TableScope(
         schema,
         table.name,
-        "bulk" if found.bulk else "shared",
-        rows=found.rows,
+        "bulk" if declaration.bulk else "shared",
+        rows=declaration.rows,
         columns=tuple(c.name for c in table.columns if c.name not in local and c.computed is None) if local else (),
         mirrored=pairs,
-        key=tuple(found.key) or key,
-        sequences=tuple(dict.fromkeys(_sequences(table))),
+        key=tuple(declaration.key) or key,
+        sequences=tuple(dict.fromkeys(_sequence_names(table))),
         why=why,
         local=tuple(sorted(local)),
-        label=tuple(found.label),
+        label=tuple(declaration.label),
     )
 
 
-def _sequences(table: Table) -> Iterator[str]:
+def _sequence_names(table: Table) -> Iterator[str]:
     for column in table.columns:
         if getattr(column.default, "is_sequence", False):
             sequence: Any = column.default
             yield f"{sequence.schema}.{sequence.name}" if sequence.schema else sequence.name
 
 
-def _second_database(
+def _check_other_databases(
     elsewhere: Mapping[str, MetaData], registry: _Registry, rules: tuple[Rule, ...]
 ) -> Iterator[Finding]:
     """Yield a finding for each shared table in another database."""
@@ -380,32 +402,32 @@ def _second_database(
                 )
 
 
-def _unknown_table(name: str, found: Shared | Local) -> TableScope:
+def _scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
     """Return the scope of a table without a model, or of a pattern."""
     schema, table = name.split(".", 1)
-    why = declared_why(found)
-    if isinstance(found, Local):
+    why = declaration_reason(declaration)
+    if isinstance(declaration, Local):
         return TableScope(schema, table, "local", why=why)
-    if found.local or found.mirrored:
+    if declaration.local or declaration.mirrored:
         raise ConfigError(
-            f"Table {name}, {'local' if found.local else 'mirrored'}: its columns are not known.",
+            f"Table {name}, {'local' if declaration.local else 'mirrored'}: its columns are not known.",
             "Describe the table in the metadata: Table(name, metadata, Column(...), ...).",
         )
     return TableScope(
         schema,
         table,
-        "bulk" if found.bulk else "shared",
-        rows=found.rows,
-        key=tuple(found.key),
+        "bulk" if declaration.bulk else "shared",
+        rows=declaration.rows,
+        key=tuple(declaration.key),
         why=why,
-        label=tuple(found.label),
+        label=tuple(declaration.label),
     )
 
 
 # ---- validation ----
 
 
-def _refuse(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
+def _refuse_field(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"Table {name_of(table)}, {field}: {problem}", remedy)
 
 
@@ -420,11 +442,11 @@ def _unique_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str
         if isinstance(constraint, UniqueConstraint) and not (plain and constraint.deferrable):
             yield frozenset(column.name for column in constraint.columns)
     for index in table.indexes:
-        if index.unique and not (plain and not _identifies(index)):
+        if index.unique and not (plain and not _identifies_rows(index)):
             yield frozenset(column.name for column in index.columns)
 
 
-def _identifies(index: Index) -> bool:
+def _identifies_rows(index: Index) -> bool:
     expressions = len(index.expressions) != len(index.columns)
     return not expressions and index.dialect_options["postgresql"]["where"] is None
 
@@ -442,8 +464,8 @@ def _check_table(table: Table, scope: TableScope) -> list[Finding]:
     return [*warnings, *_unique_warnings(table, scope)]
 
 
-def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:
-    if not found.key:
+def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
+    if not table_scope.key:
         yield Finding(
             "no_primary_key",
             Sentence(
@@ -452,32 +474,32 @@ def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:
                 table=name_of(table),
             ),
             Sentence("Add a primary key if the table can grow large."),
-            found.name,
+            table_scope.name,
             blocking=False,
         )
-    if found.key == tuple(column.name for column in table.primary_key):
+    if table_scope.key == tuple(column.name for column in table.primary_key):
         return
-    if frozenset(found.key) not in _unique_sets(table, plain=True):
-        raise _refuse(
+    if frozenset(table_scope.key) not in _unique_sets(table, plain=True):
+        raise _refuse_field(
             table,
             "key",
-            f"no unique constraint has exactly the columns ({', '.join(found.key)}).",
+            f"no unique constraint has exactly the columns ({', '.join(table_scope.key)}).",
             "Add UniqueConstraint(...) with exactly these columns, not deferrable.",
         )
-    for name in found.key:
-        if _columns(table)[name].nullable:
-            raise _refuse(table, "key", f"the column {name!r} is nullable.", "Make it NOT NULL.")
+    for name in table_scope.key:
+        if _columns_by_name(table)[name].nullable:
+            raise _refuse_field(table, "key", f"the column {name!r} is nullable.", "Make it NOT NULL.")
 
 
-def _check_local_columns(table: Table, found: TableScope) -> None:
+def _check_local_columns(table: Table, table_scope: TableScope) -> None:
     for column in table.columns:
-        if not found.columns or column.name in found.columns or column.computed is not None:
+        if not table_scope.columns or column.name in table_scope.columns or column.computed is not None:
             continue
         if draws_from_sequence(column) and column.default is None:
             continue  # each database numbers the rows itself
         fills_itself = column.server_default is not None
         if not column.nullable and not fills_itself:
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 column.name,
                 "this local column is NOT NULL and has no default in the database, so rows from the other "
@@ -485,7 +507,7 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
                 "Make it nullable, or give it a server_default.",
             )
         if fills_itself and any(column.name in names for names in _unique_sets(table)):
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 column.name,
                 "this local column has a default and is part of a unique constraint, so a second row from "
@@ -494,32 +516,34 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
             )
 
 
-def _check_mirrored(table: Table, found: TableScope) -> None:
+def _check_mirrored(table: Table, table_scope: TableScope) -> None:
     uniques = set(_unique_sets(table))
-    for pair in found.mirrored:
-        first, other = (_columns(table)[name] for name in pair)
+    for pair in table_scope.mirrored:
+        first, other = (_columns_by_name(table)[name] for name in pair)
         both = f"{first.name}, {other.name}"
         if type_text(first) != type_text(other):
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 "mirrored",
                 f"{both} have the types {type_text(first)} and {type_text(other)}.",
                 "Give both the same type.",
             )
         if first.nullable != other.nullable:
-            raise _refuse(table, "mirrored", f"only one of {both} is nullable.", "Make both nullable, or neither.")
+            raise _refuse_field(
+                table, "mirrored", f"only one of {both} is nullable.", "Make both nullable, or neither."
+            )
         if first.computed is not None or other.computed is not None:
-            raise _refuse(table, "mirrored", f"at least one of {both} is computed.", "Use stored columns.")
+            raise _refuse_field(table, "mirrored", f"at least one of {both} is computed.", "Use stored columns.")
         if not _is_short(first.type):
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 "mirrored",
                 f"{both} may hold long values, which are not replicated with every update.",
                 f"Use a type of bounded length, for example String({_SHORT_TEXT}).",
             )
     for names in uniques:
-        if frozenset(map(found.swapped, names)) not in uniques:
-            raise _refuse(
+        if frozenset(map(table_scope.swapped, names)) not in uniques:
+            raise _refuse_field(
                 table,
                 "mirrored",
                 f"({', '.join(sorted(names))}) is unique, but not with the columns swapped.",
@@ -535,14 +559,14 @@ def _is_short(kind: types.TypeEngine[Any]) -> bool:
     return isinstance(kind, _SHORT)
 
 
-def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
+def _unique_warnings(table: Table, table_scope: TableScope) -> Iterator[Finding]:
     """Find unique keys on which a shared row could collide with the peer's local row and stop replication."""
-    filtered = set(condition_columns(found.rows)) if found.rows else set()
+    filtered = set(condition_columns(table_scope.rows)) if table_scope.rows else set()
     for names in sorted(_unique_sets(table), key=sorted):
-        if filtered <= names or not names.isdisjoint(found.local):
+        if filtered <= names or not names.isdisjoint(table_scope.local):
             continue
-        if any(draws_from_sequence(_columns(table)[name]) for name in names):
-            raise _refuse(
+        if any(draws_from_sequence(_columns_by_name(table)[name]) for name in names):
+            raise _refuse_field(
                 table,
                 "rows",
                 f"({', '.join(sorted(names))}) is unique, and each gateway generates its numbers. A shared "
@@ -558,23 +582,23 @@ def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
                 names=", ".join(sorted(names)),
             ),
             Sentence("Add %(filtered)s to that constraint.", filtered=", ".join(sorted(filtered - names))),
-            found.name,
+            table_scope.name,
             blocking=False,
         )
 
 
-def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterator[Finding]:
+def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> Iterator[Finding]:
     for constraint in sorted(table.foreign_key_constraints, key=lambda item: sorted(item.column_keys)):
         try:
             other = scope.find(schema_of(constraint.referred_table), constraint.referred_table.name)
         except NoReferenceError:
             continue  # the target has no model; SQLAlchemy reports that
         columns = [column.name for column in constraint.columns]
-        if other is None or (found.columns and not set(columns) <= set(found.columns)):
+        if other is None or (table_scope.columns and not set(columns) <= set(table_scope.columns)):
             continue
-        field = f"{found.name}.{columns[0]}"
+        field = f"{table_scope.name}.{columns[0]}"
         names = ", ".join(columns)
-        if found.kind == "local":
+        if table_scope.kind == "local":
             if other.kind != "local":
                 yield Finding(
                     "reference_from_local",
@@ -590,7 +614,7 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
                     blocking=False,
                 )
         elif other.kind == "local":
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 names,
                 f"shared rows refer to the local table {other.name}. On the other gateway the references "
@@ -601,13 +625,13 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
             element.column.name in other.local and draws_from_sequence(element.column)
             for element in constraint.elements
         ):
-            raise _refuse(
+            raise _refuse_field(
                 table,
                 names,
                 f"shared rows refer to a locally generated number of {other.name}.",
                 "Refer to its shared key.",
             )
-        elif other.rows and not _same_rows(constraint, found, other):
+        elif other.rows and not _have_same_row_filter(constraint, table_scope, other):
             yield Finding(
                 "reference_to_rows",
                 Sentence(
@@ -623,7 +647,7 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
                 field,
                 blocking=False,
             )
-        elif other.kind == "bulk" and found.kind == "shared":
+        elif other.kind == "bulk" and table_scope.kind == "shared":
             yield Finding(
                 "reference_to_bulk",
                 Sentence(
@@ -639,8 +663,8 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
             )
 
 
-def _same_rows(constraint: ForeignKeyConstraint, found: TableScope, other: TableScope) -> bool:
+def _have_same_row_filter(constraint: ForeignKeyConstraint, table_scope: TableScope, other: TableScope) -> bool:
     """Return whether the referencing and the referenced table have the same row filter."""
     renamed = {element.column.name: element.parent.name for element in constraint.elements}
     filtered = condition_columns(other.rows)
-    return found.rows == other.rows and all(renamed.get(name) == name for name in filtered)
+    return table_scope.rows == other.rows and all(renamed.get(name) == name for name in filtered)

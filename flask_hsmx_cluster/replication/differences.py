@@ -42,7 +42,7 @@ MAX_FAILURES = 3
 #: A difference does not go away with time, s.
 DIFFERENCE_MAX_AGE_S = float(values.MAX_INTEGER)
 #: Tables that an alarm names.
-TABLES_NAMED = 5
+MAX_TABLES_NAMED = 5
 
 
 @dataclass(frozen=True)
@@ -101,7 +101,7 @@ class DifferenceMonitor:
     @property
     def findings(self) -> Findings:
         """The findings about the present pair."""
-        pair = self._pair()
+        pair = self._pair_id()
         return self._findings if self._findings.pair == pair else Findings(pair)
 
     def observe(self, state: Comparison) -> None:
@@ -123,7 +123,7 @@ class DifferenceMonitor:
     def maintain(self) -> None:
         """Forget a former pair, whose gateways may join again, and repeat a write that failed."""
         with self._lock:
-            if self._findings.pair not in ("", self._pair()) and not self._cluster.foreign:
+            if self._findings.pair not in ("", self._pair_id()) and not self._cluster.foreign:
                 self._save(Findings())
             elif self._unsaved:
                 self._save(self._findings)
@@ -176,7 +176,7 @@ class DifferenceMonitor:
                 "data_equal", Sentence("Shared rows"), False, _describe(findings), observed_at, DIFFERENCE_MAX_AGE_S
             )
 
-    def _pair(self) -> str:
+    def _pair_id(self) -> str:
         settings = self._cluster.settings()
         return " ".join(sorted(node.node_id for node in settings.nodes)) if settings else ""
 
@@ -220,8 +220,8 @@ def _rank(findings: Findings) -> tuple[int, int, tuple[str, ...], int]:
 
 
 def _describe(findings: Findings) -> str:
-    more = ", …" if len(findings.tables) > TABLES_NAMED else ""
+    more = ", …" if len(findings.tables) > MAX_TABLES_NAMED else ""
     return Sentence(
         "The two gateways have different rows in these tables: %(tables)s.",
-        tables=", ".join(findings.tables[:TABLES_NAMED]) + more,
+        tables=", ".join(findings.tables[:MAX_TABLES_NAMED]) + more,
     )

@@ -12,18 +12,18 @@ from psycopg import sql
 from ..errors import Finding
 from ..sentence import Sentence
 from . import server_certificate
-from .access import checked_addresses, hba_error
+from .access import hba_error, parse_addresses
 from .connections import Connection, data_file, fetch_one, file_exists
 from .names import PUBLICATIONS
 from .prepare import change_settings, reload_until_applied
 from .requirements import (
-    PREPARE,
+    PREPARE_REMEDY,
     SETTINGS,
     Setting,
-    configured,
-    listening,
+    classify_setting,
+    listen_setting,
+    read_settings,
     required_settings,
-    state,
 )
 
 #: A lower limit protects the host's disk, so it is not raised.
@@ -57,20 +57,20 @@ GROUP BY 1, 2, 3 ORDER BY 1, 2"""
 _CLOSED: Final = "SELECT NOT datallowconn OR datconnlimit = 0 FROM pg_database WHERE datname = current_database()"
 
 
-def file_errors(connection: Connection) -> Iterator[Finding]:
+def check_config_files(connection: Connection) -> Iterator[Finding]:
     """Yield the errors in the configuration files. With one, a reload may change nothing, and a restart fails."""
     for path, line, name, error in connection.execute(_FILE_ERRORS).fetchall():
         if not (name and fetch_one(connection, _PENDING_RESTART, name)):
-            yield _file_error(path, Sentence("line %(number)s: %(error)s", number=line, error=error))
+            yield _file_error_finding(path, Sentence("line %(number)s: %(error)s", number=line, error=error))
 
 
-def access_errors(connection: Connection) -> Iterator[Finding]:
+def check_hba_file(connection: Connection) -> Iterator[Finding]:
     """Yield an error in ``pg_hba.conf``."""
     if error := hba_error(connection):
-        yield _file_error(fetch_one(connection, "SHOW hba_file"), error)
+        yield _file_error_finding(fetch_one(connection, "SHOW hba_file"), error)
 
 
-def _file_error(path: str, error: str) -> Finding:
+def _file_error_finding(path: str, error: str) -> Finding:
     return Finding(
         "database_configuration",
         Sentence(
@@ -102,7 +102,7 @@ def alter_system_refused(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def writes_hindered(connection: Connection, host_role: str) -> Iterator[Finding]:
+def check_write_settings(connection: Connection, host_role: str) -> Iterator[Finding]:
     """Yield the host's settings with which its sessions could not write, or would pass the write fence.
 
     Only the host's own roles block a failover: ``host_role`` and the owners of shared tables.
@@ -133,15 +133,15 @@ def writes_hindered(connection: Connection, host_role: str) -> Iterator[Finding]
         )
 
 
-def certificate_missing(connection: Connection) -> Iterator[Finding]:
+def check_certificate_files(connection: Connection) -> Iterator[Finding]:
     """Yield a finding if the server's certificate or key is gone. The running server still has both in memory."""
-    for name in server_certificate.STANDARD.settings:
+    for name in server_certificate.STANDARD_FILES.settings:
         path = fetch_one(connection, "SELECT current_setting(%s)", name)
         if not file_exists(connection, path):
             yield Finding(
                 "database_configuration",
                 Sentence("%(path)s does not exist.", path=data_file(connection, path)),
-                PREPARE,
+                PREPARE_REMEDY,
             )
 
 
@@ -150,10 +150,10 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
 
     :param listen: this gateway's link addresses. Those on which the server listens now must stay.
     """
-    present = configured(connection)
+    present = read_settings(connection)
     settings = required_settings(connection)
-    wrong = [setting for setting in settings if state(setting, present) == "wrong"]
-    unnamed = [name for name in server_certificate.STANDARD.settings if not present[name][1]]
+    wrong = [setting for setting in settings if classify_setting(setting, present) == "wrong"]
+    unnamed = [name for name in server_certificate.STANDARD_FILES.settings if not present[name][1]]
     wrong += [setting for setting in settings if setting.name in unnamed]  # see prepare._install_certificate
     restart_names = ["listen_addresses", *(setting.name for setting in SETTINGS if setting.restart)]
     at_restart = {name: (present[name][1] or present[name][0], "") for name in restart_names if name in present}
@@ -161,11 +161,11 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
         at_restart |= {name: (default, "") for name, default in connection.execute(_DEFAULTS, (unset,))}
     addresses = [
         address
-        for address in checked_addresses(listen)
-        if listening("", [address]).fits(present["listen_addresses"][0])
+        for address in parse_addresses(listen)
+        if listen_setting("", [address]).fits(present["listen_addresses"][0])
     ]
-    required = (listening(at_restart["listen_addresses"][0], addresses), *SETTINGS)
-    wrong += [setting for setting in required if state(setting, at_restart) == "wrong"]
+    required = (listen_setting(at_restart["listen_addresses"][0], addresses), *SETTINGS)
+    wrong += [setting for setting in required if classify_setting(setting, at_restart) == "wrong"]
     values = {setting.name: setting.value for setting in wrong if _may_restore(connection, setting, present)}
     if values:
         change_settings(connection, values)

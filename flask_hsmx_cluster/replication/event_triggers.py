@@ -327,7 +327,7 @@ _TRIGGERS: Final = {
 }
 
 
-def declare(connection: Connection, scope: Scope) -> None:
+def record_local_columns(connection: Connection, scope: Scope) -> None:
     """Record the declared local columns for the event triggers."""
     connection.execute("DELETE FROM hsmx_cluster.local_column")
     for shared in (entry for entry in scope.shared() if entry.local):

@@ -11,7 +11,7 @@ from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableC
 from .verdict import overall_verdict
 
 #: Tables that an event names.
-TABLES_NAMED = 20
+MAX_TABLES_NAMED = 20
 
 
 @dataclass(frozen=True)
@@ -29,15 +29,15 @@ def events_between(before: DatabaseReport, now: DatabaseReport, peer: str) -> li
     :param peer: the peer's name.
     """
     return [
-        *_following(before["following"], now["following"], peer),
-        *_quarantine(before, now, peer),
-        *_verify(before.get("verify"), now.get("verify"), peer),
+        *_follow_events(before["following"], now["following"], peer),
+        *_quarantine_events(before, now, peer),
+        *_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _following(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
-    was = _copy(before)
-    is_now = _copy(now)
+def _follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
+    was = _copy_state(before)
+    is_now = _copy_state(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
         yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:
@@ -65,7 +65,7 @@ def _following(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[D
                 peer=peer,
                 seconds=f"{rejoined['seconds']:.1f}",
             ),
-            tuple(_figures(rejoined)),
+            tuple(_describe_resync(rejoined)),
         )
 
 
@@ -74,7 +74,7 @@ def _first_error(following: FollowStatus) -> str:
     return following.get("first_error", following["error"])
 
 
-def _copy(following: FollowStatus) -> str:
+def _copy_state(following: FollowStatus) -> str:
     """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
     first_attempt = following.get("copying") and not following.get("first_error")  # a retry must get further
     if not (first_attempt or following.get("total")):
@@ -84,13 +84,13 @@ def _copy(following: FollowStatus) -> str:
     return "failed" if following["error"] else "done"
 
 
-def _figures(rejoined: ResyncSummary) -> Iterator[str]:
+def _describe_resync(rejoined: ResyncSummary) -> Iterator[str]:
     yield Sentence("Rows moved to quarantine: %(n)s", n=f"{rejoined['kept']:,}")
     yield Sentence("Rows fetched from the other gateway: %(n)s", n=f"{rejoined['replaced']:,}")
     yield from rejoined["reasons"]
 
 
-def _quarantine(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
+def _quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
@@ -106,7 +106,7 @@ def _quarantine(before: DatabaseReport, now: DatabaseReport, peer: str) -> Itera
         )
 
 
-def _verify(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
+def _comparison_events(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
     if not now or now.get("under_way") or not now.get("ended_at"):
         return
     if before and now["ended_at"] == before.get("ended_at"):
@@ -116,7 +116,7 @@ def _verify(before: Comparison | None, now: Comparison | None, peer: str) -> Ite
             "data_repaired",
             "info",
             Sentence("The rows that differed were replaced with those of %(peer)s", peer=peer),
-            tuple(repaired["tables"][:TABLES_NAMED]),
+            tuple(repaired["tables"][:MAX_TABLES_NAMED]),
         )
     result = now.get("result")
     if result is None:
@@ -139,7 +139,7 @@ def _verify(before: Comparison | None, now: Comparison | None, peer: str) -> Ite
             "verify_undecided",
             "info",
             Sentence("No difference from %(peer)s was found, but not every row could be compared", peer=peer),
-            tuple(_differences([table for table in result["tables"] if not table["equal"]])),
+            tuple(_describe_differences([table for table in result["tables"] if not table["equal"]])),
         )
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
@@ -147,12 +147,12 @@ def _verify(before: Comparison | None, now: Comparison | None, peer: str) -> Ite
             "verify_differs",
             "critical",
             Sentence("The data of this gateway and %(peer)s differs", peer=peer),
-            tuple(_differences(differing)),
+            tuple(_describe_differences(differing)),
         )
 
 
-def _differences(tables: list[TableComparison]) -> Iterator[str]:
-    for table in tables[:TABLES_NAMED]:
+def _describe_differences(tables: list[TableComparison]) -> Iterator[str]:
+    for table in tables[:MAX_TABLES_NAMED]:
         # Whoever may view reads the events, and a key may be a session id.
         if count := table.get("differing_rows") or len(table["differing"]):
             yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
@@ -160,5 +160,5 @@ def _differences(tables: list[TableComparison]) -> Iterator[str]:
             yield joined([table["table"], table["problem"]], ": ")
         else:
             yield Sentence("%(table)s: some rows changed too often to be compared", table=table["table"])
-    if len(tables) > TABLES_NAMED:
-        yield Sentence("More tables: %(n)s", n=f"{len(tables) - TABLES_NAMED:,}")
+    if len(tables) > MAX_TABLES_NAMED:
+        yield Sentence("More tables: %(n)s", n=f"{len(tables) - MAX_TABLES_NAMED:,}")

@@ -18,20 +18,20 @@ from ..sentence import Sentence
 from ..values import write
 from . import continuity, owner_rights, rejoin, subscriptions, timelines
 from .api import FollowStatus, ResyncSummary
-from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
+from .catalog import SchemaMismatch, SharedTable, describe_counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
-from .initial_copy import Amount, Copy, complete_indexes, left_s
+from .initial_copy import Copy, CopySize, complete_indexes, estimate_remaining_s
 from .migration import state as migration_state
 from .names import PUBLICATIONS, SCHEMA, slot_name
 from .promotion import Fork
 from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
-from .task import BackgroundTask, Fields, outcome_of
+from .task import BackgroundTask, Fields, describe_failure
 from .worker_api import ForkPoint
 
 #: How long open transactions of the peer are waited for, s.
-TIMEOUT_S: Final = 600.0
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 _COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
 _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
 log = logging.getLogger(__name__)
@@ -45,50 +45,50 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
     with failures(Sentence("The other gateway's data cannot be copied")):
-        _first_copy(gateways, scope, system, progress)
+        _run_initial_copy(gateways, scope, system, progress)
 
 
-def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     own = gateways.own
     peer = gateways.peer
     publications = [
         name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
     ]
     tables = list(shared_tables(peer, publications, scope).values())
-    ours = list(counterparts(own, tables).values())
+    ours = list(describe_counterparts(own, tables).values())
     subscriptions.forget_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress.step = Sentence("Archiving this gateway's own data")
-    subscriptions.trust(own, (table.oid for table in ours))
-    _archive(own, tables)
-    timelines.note(own, peer)  # the peer's record may refer to another database
+    subscriptions.grant_apply_reads(own, (table.oid for table in ours))
+    _archive_tables(own, tables)
+    timelines.record_position(own, peer)  # the peer's record may refer to another database
     progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
             subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
-        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", TIMEOUT_S) as seen:
+        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S) as peer_snapshot:
             progress.step = Sentence("Copying the other gateway's data")
             began = time.monotonic()
 
-            def report(done: Amount) -> None:
+            def report(done: CopySize) -> None:
                 progress.done = done.rows
                 progress.done_bytes = done.bytes
                 progress.tables_done = done.tables
                 progress.total = max(progress.total, done.rows)
-                progress.left_s = left_s(began, done.bytes, progress.total_bytes)
+                progress.left_s = estimate_remaining_s(began, done.bytes, progress.total_bytes)
 
             copy = Copy(gateways, tables, report)
             total = copy.plan()
             progress.total = total.rows
             progress.total_bytes = total.bytes
             progress.tables = total.tables
-            _clear(gateways, ours)
-            copy.leave_indexes()
-            copy.run(seen)
-            wait_for_flush(peer, seen.position)
+            _clear_tables(gateways, ours)
+            copy.suspend_indexes()
+            copy.run(peer_snapshot)
+            wait_for_flush(peer, peer_snapshot.position)
     except psycopg.errors.LockNotAvailable:
         raise DatabaseFailure(
             Sentence(
@@ -102,7 +102,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
     complete_indexes(own, gateways.open_own, ours)
     subscriptions.make_slots(own, scope, gateways.peer_id)
     for name in subscriptions.subscriptions(scope):
-        subscriptions.advance_origin(own, name, seen.position)
+        subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
         migration_state.forget_own_rows(own)
@@ -113,12 +113,12 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
 
 
-def repair(own: Connection, open_own: Callable[[], Connection]) -> None:
+def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None:
     """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
     complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
 
 
-def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
+def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
     """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
     if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
         return
@@ -128,7 +128,7 @@ def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
         own.execute(_COPYING)
 
 
-def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     """Remove all shared rows."""
     own = gateways.own
     left = list(tables)
@@ -176,7 +176,7 @@ class Progress:
 
 
 @dataclass(frozen=True)
-class Other:
+class PeerToFollow:
     """The peer to follow.
 
     :param dsn: how our server reaches the peer's database.
@@ -197,7 +197,7 @@ class Other:
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
-class Following(BackgroundTask[FollowStatus]):
+class FollowTask(BackgroundTask[FollowStatus]):
     """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: to this gateway's database.
@@ -228,7 +228,7 @@ class Following(BackgroundTask[FollowStatus]):
         progress: FollowStatus = write(self._progress)
         return {**progress, **self._state, "under_way": under_way}
 
-    def begin(self, other: Other) -> FollowStatus:
+    def begin(self, other: PeerToFollow) -> FollowStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress.first_error if term == self._term else ""
@@ -244,7 +244,7 @@ class Following(BackgroundTask[FollowStatus]):
         self._progress = Progress()
         self._state = self._idle
 
-    def _follow(self, other: Other, progress: Progress) -> None:
+    def _follow(self, other: PeerToFollow, progress: Progress) -> None:
         try:
             with failures(Sentence("Replication cannot be started")), self._open() as own, other.connect() as peer:
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
@@ -271,11 +271,11 @@ class Following(BackgroundTask[FollowStatus]):
         self._trouble.failed(
             f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
         )
-        outcome = outcome_of(error)
+        outcome = describe_failure(error)
         self._progress.first_error = self._progress.first_error or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
+    def _rejoin(self, gateways: Gateways, other: PeerToFollow, progress: Progress) -> None:
         scope = self._scope()
         fork = other.fork
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])

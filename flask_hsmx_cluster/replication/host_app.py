@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from sqlalchemy import MetaData
 
 from ..core.web.state import state
-from .coverage import Coverage, cover
+from .coverage import Coverage, build_coverage
 from .declare import Declared, read
 from .host_database import Models, is_postgresql, models, url_of
-from .rules import Declaration, rules_where
+from .rules import Declaration, default_rules
 
 
 @dataclass(frozen=True)
@@ -50,14 +50,14 @@ class HostDatabase:
         :raises ConfigError: a declaration cannot work; names table and field.
         """
         tables = self.models()
-        return read(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
+        return read(tables.shared, self.declarations, default_rules(self.local_interfaces), tables.elsewhere)
 
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
-        return cover(self.tables(), self.declared(), replicable=self.is_replicable(), call=state().call)
+        return build_coverage(self.tables(), self.declared(), replicable=self.is_replicable(), call=state().call)
 
     def scope_json(self) -> str:
         """Return the replication scope for the agent; empty if nothing can be replicated."""

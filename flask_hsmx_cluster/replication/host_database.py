@@ -37,14 +37,18 @@ def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     """
     binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
     if metadata is None:
-        bind = None if url else _bind(db)
-        found = binds.get(bind) if bind else getattr(db, "metadata", None)
-        metadata = found if isinstance(found, MetaData) else _only_base(db)
+        bind = None if url else _only_bind(db)
+        candidate = binds.get(bind) if bind else getattr(db, "metadata", None)
+        metadata = candidate if isinstance(candidate, MetaData) else _only_declarative_base(db)
     others = {name: bound for name, bound in binds.items() if bound is not metadata and bound.tables}
     if not others:
         return Models(metadata)
-    place = _place(make_url(url or url_of(db) or ""))
-    same = [others.pop(name) for name in list(others) if name in db.engines and _place(db.engines[name].url) == place]
+    place = _database_address(make_url(url or url_of(db) or ""))
+    same = [
+        others.pop(name)
+        for name in list(others)
+        if name in db.engines and _database_address(db.engines[name].url) == place
+    ]
     if same:  # several binds may name one database
         parts = [*filter(None, [metadata]), *same]
         metadata = MetaData()
@@ -53,25 +57,25 @@ def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     return Models(metadata, {name or "default": bound for name, bound in others.items()})
 
 
-def _place(url: URL) -> tuple[object, ...]:
+def _database_address(url: URL) -> tuple[object, ...]:
     host = url.query.get("host", url.host)
-    here = host in (None, "localhost", "127.0.0.1", "::1", "/run/postgresql", "/var/run/postgresql")
-    return url.get_backend_name(), here or host, str(url.query.get("port", url.port or 5432)), url.database
+    is_local = host in (None, "localhost", "127.0.0.1", "::1", "/run/postgresql", "/var/run/postgresql")
+    return url.get_backend_name(), is_local or host, str(url.query.get("port", url.port or 5432)), url.database
 
 
-def _only_base(db: Any) -> MetaData | None:
+def _only_declarative_base(db: Any) -> MetaData | None:
     """Return the metadata of the only declarative base. Flask-SQLAlchemy-Lite does not track models."""
     if not hasattr(type(db), "engines"):
         return None
     from sqlalchemy.orm import DeclarativeBase, DeclarativeBaseNoMeta
 
-    found = {
+    candidates = {
         base.metadata
         for kind in (DeclarativeBase, DeclarativeBaseNoMeta)
         for base in kind.__subclasses__()
         if base.metadata.tables and not base.__module__.startswith("flask_hsmx_cluster.")
     }
-    return found.pop() if len(found) == 1 else None
+    return candidates.pop() if len(candidates) == 1 else None
 
 
 def hide_from_alembic(*_sender: object) -> None:
@@ -105,7 +109,7 @@ def url_of(db: Any) -> str | None:
         engine = db
     else:
         try:
-            bind = _bind(db)
+            bind = _only_bind(db)
             engine = db.engines[bind] if bind else db.engine
         except RuntimeError:
             raise ConfigError(
@@ -115,7 +119,7 @@ def url_of(db: Any) -> str | None:
     return str(engine.url.render_as_string(hide_password=False))
 
 
-def _bind(db: Any) -> str | None:
+def _only_bind(db: Any) -> str | None:
     """Return Flask-SQLAlchemy's only bind if there is no default database.
 
     :raises ConfigError: there are several.

@@ -57,13 +57,13 @@ def fingerprint(connection: Connection) -> str:
 
 def recorded_fingerprint(connection: Connection) -> str:
     """Return the fingerprint in the record; "" without one."""
-    return _recorded(connection, "fingerprint")
+    return _read_record(connection, "fingerprint")
 
 
-def system(connection: Connection) -> str:
+def system_id(connection: Connection) -> str:
     """Return the digits by which the peer knows this database. Its WAL positions are valid only with the same ones."""
     own = "SELECT system_identifier::text FROM pg_control_system()"
-    return _recorded(connection, "system") or str(fetch_one(connection, own))
+    return _read_record(connection, "system") or str(fetch_one(connection, own))
 
 
 def renew(connection: Connection) -> None:
@@ -72,7 +72,7 @@ def renew(connection: Connection) -> None:
     connection.execute(update.encode(), (str(secrets.randbits(63)),))
 
 
-def _recorded(connection: Connection, column: str) -> str:
+def _read_record(connection: Connection, column: str) -> str:
     if not fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identity')"):
         return ""
     return str(fetch_one(connection, f"SELECT {column} FROM hsmx_cluster.identity") or "")

@@ -18,16 +18,16 @@ from psycopg import sql
 from psycopg.abc import Buffer
 
 from . import copy_in, owner_rights
-from .catalog import SharedTable, counterparts
+from .catalog import SharedTable, describe_counterparts
 from .connections import Connection, Gateways, Snapshot
-from .row_sql import Rows, checked_once, unchecked
+from .row_sql import Rows, relations_with_risky_checks, suspend_checks
 
 #: Pairs of connections.
 WORKERS: Final = 4
 #: Pages of one range: 32 MB.
 RANGE_PAGES: Final = 4096
 #: Write buffer, bytes: PostgreSQL delivers one row at a time.
-BLOCK: Final = 1 << 16
+BUFFER_BYTES: Final = 1 << 16
 #: From this size a table's indexes are rebuilt after the copy, pages.
 REINDEX_PAGES: Final = 1024
 
@@ -51,7 +51,7 @@ class _Stopped(Exception):
 
 
 @dataclass
-class Amount:
+class CopySize:
     """How much is copied, or is to be."""
 
     rows: int = 0
@@ -72,7 +72,10 @@ class _Range:
     def binary(self) -> bool:
         """Whether binary COPY is safe: both gateways use the same built-in types."""
         types = [(self.table.every[name].type, self.here.every[name].type) for name in self.table.columns]
-        return all(there.portable and here.portable and there.base == here.base for there, here in types)
+        return all(
+            peer_column.portable and own_column.portable and peer_column.base == own_column.base
+            for peer_column, own_column in types
+        )
 
 
 class Copy:
@@ -82,7 +85,7 @@ class Copy:
     :param report: receives the progress.
     """
 
-    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[Amount], None]) -> None:
+    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[CopySize], None]) -> None:
         self._gateways = gateways
         self._tables = tables
         self._report = report
@@ -91,30 +94,30 @@ class Copy:
         self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
         self._open: dict[int, int] = {}
         self._large: list[int] = []
-        self._done = Amount()
+        self._done = CopySize()
 
-    def plan(self) -> Amount:
+    def plan(self) -> CopySize:
         """Cut the tables into ranges; returns what there is to copy, its rows as PostgreSQL estimates them."""
-        total = Amount(tables=len(self._tables))
+        total = CopySize(tables=len(self._tables))
         ranges = []
         peer = self._gateways.peer
-        ours = counterparts(self._gateways.own, self._tables)
+        ours = describe_counterparts(self._gateways.own, self._tables)
         for table in self._tables:
-            here = ours[table.schema, table.name]
+            local_table = ours[table.schema, table.name]
             oids = [relation.oid for relation in table.relations]
             pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
-            whole = readable and not checked_once(table, here)  # else one connection copies it
+            whole = readable and not relations_with_risky_checks(table, local_table)  # else one connection copies it
             if pages < REINDEX_PAGES:
                 rows = peer.execute(sql.SQL("SELECT count(*) FROM {} AS t").format(Rows(table).source)).fetchall()[0][0]
-            elif not table.rows and not here.local:
-                self._large += (relation.oid for relation in here.relations)
+            elif not table.rows and not local_table.local:
+                self._large += (relation.oid for relation in local_table.relations)
             total.rows += rows
             total.bytes += size
             starts: list[int | None] = [*range(0, pages, RANGE_PAGES)] or [0]
             parts = len(starts) if whole else 1
             for first, last in zip(starts, [*starts[1:], None], strict=True):
                 assert first is not None
-                ranges.append(_Range(table, here, (first, last) if whole else None, size // parts))
+                ranges.append(_Range(table, local_table, (first, last) if whole else None, size // parts))
                 if not whole:
                     break
             self._open[table.oid] = parts
@@ -123,7 +126,7 @@ class Copy:
             self._ranges.put(part)
         return total
 
-    def leave_indexes(self) -> None:
+    def suspend_indexes(self) -> None:
         """Suspend index maintenance on large tables.
 
         Tables with local rows or columns are exempt, because the host may write to them meanwhile.
@@ -133,10 +136,10 @@ class Copy:
     def run(self, snapshot: Snapshot) -> None:
         """Copy all ranges. Each is committed separately."""
         with ThreadPoolExecutor(WORKERS, "copy") as workers:
-            for future in [workers.submit(self._work, snapshot) for _ in range(WORKERS)]:
+            for future in [workers.submit(self._copy_ranges, snapshot) for _ in range(WORKERS)]:
                 future.result()
 
-    def _work(self, snapshot: Snapshot) -> None:
+    def _copy_ranges(self, snapshot: Snapshot) -> None:
         try:
             with (
                 self._gateways.open_own() as own,
@@ -166,9 +169,9 @@ class Copy:
         query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(Rows(table).select(table.columns), pages, how)
         with (
             owner_rights.transaction(own) as owners,
-            unchecked(own, table, part.here),
-            peer.cursor() as there,
-            there.copy(query) as source,
+            suspend_checks(own, table, part.here),
+            peer.cursor() as peer_cursor,
+            peer_cursor.copy(query) as source,
         ):
             owner = owners.of(part.here.oid)
             rows = copy_in.load(owner, table.identifier, table.columns, self._blocks(source), binary=part.binary)
@@ -178,7 +181,7 @@ class Copy:
         block = bytearray()
         for row in rows:
             block += row
-            if len(block) > BLOCK:
+            if len(block) > BUFFER_BYTES:
                 if self._stopped.is_set():
                     raise _Stopped
                 yield bytes(block)
@@ -209,6 +212,6 @@ def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables
             future.result()
 
 
-def left_s(began: float, done: int, total: int) -> float | None:
+def estimate_remaining_s(began: float, done: int, total: int) -> float | None:
     """Estimate the remaining seconds from the progress since ``began`` (monotonic clock)."""
     return (time.monotonic() - began) * (total - done) / done if done else None

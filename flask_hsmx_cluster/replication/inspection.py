@@ -25,7 +25,7 @@ class DatabaseInspector:
             row = connection.execute(
                 "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
             ).fetchone()
-            system = identity.system(connection)
+            system = identity.system_id(connection)
         assert row is not None
         port, database, version = row
         return {
@@ -60,7 +60,7 @@ class DatabaseInspector:
     @handles(worker_api.ExpandScope)
     def expand_scope(self, request: worker_api.ExpandScope) -> ExpandedScope:
         with _open_scope(request) as (connection, scope):
-            return {"scope": table_checks.expanded(connection, scope).to_json()}
+            return {"scope": table_checks.expand_patterns(connection, scope).to_json()}
 
     @handles(worker_api.ListStillShared)
     def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:

@@ -49,7 +49,7 @@ _CREATE: Final = (
 )
 
 
-def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+def trigger_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that put the trigger on the filtered tables, and on no others."""
     installed = connection.execute(_INSTALLED, (TRIGGER,)).fetchall()
     conditions = {oid: condition for oid, _, condition in installed}
@@ -60,4 +60,4 @@ def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[s
     for oid, table in filtered.items():
         if conditions.get(oid) != table.rows:
             creation = sql.SQL(_CREATE).format(sql.Identifier(TRIGGER), table.identifier, sql.Literal(table.rows))
-            yield owner_rights.row_trigger(table.identifier, creation)
+            yield owner_rights.row_trigger_sql(table.identifier, creation)

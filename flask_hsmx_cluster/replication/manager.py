@@ -28,7 +28,7 @@ from ..readiness import Proof
 from ..sentence import Sentence, joined
 from ..settings.model import Settings
 from . import api, peer_api, preflight, worker_api
-from .alarms import DataChecks
+from .alarms import ReplicationAlarms
 from .api import CheckResult, DatabaseReport, DataStatus, ExpandedScope
 from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
@@ -41,10 +41,10 @@ from .table_schema import Layout
 from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
 #: A link must have worked this long before the data goes back to it, s.
-SOUND_AFTER_S = 10.0
+LINK_RECOVERY_DELAY_S = 10.0
 #: How long the peer's former addresses stay admitted, s. Its database switches later, and a session that is cut off
 #: reconnects only after 5 s.
-FORMER_S = 30.0
+FORMER_ADDRESS_MAX_AGE_S = 30.0
 log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
@@ -52,24 +52,24 @@ SET_UP_INTERVAL_S = 2.0
 #: A failed set-up is repeated after this multiple of its duration. Writers queue behind one that waits for a lock.
 RETRY_FACTOR = 5
 #: A database that is prepared later is noticed after this time at the latest, s.
-NOTICE_INTERVAL_S = 5.0
-TEND_INTERVAL_S = 1.0
+UNSHARED_POLL_INTERVAL_S = 5.0
+POLL_INTERVAL_S = 1.0
 FOLLOW_INTERVAL_S = 1.0
 #: How long a join waits for replication to begin, s.
-FIRST_STEPS_S = 15.0
-FIRST_STEPS_INTERVAL_S = 0.5
+REPLICATION_START_TIMEOUT_S = 15.0
+REPLICATION_START_INTERVAL_S = 0.5
 CHECK_INTERVAL_S = 60.0
-COMPARE_INTERVAL_S = 1.0
+PEER_SYNC_INTERVAL_S = 1.0
 #: How often the peer's facts are requested, s. Alarms are sent at once.
-FACTS_INTERVAL_S = 10.0
+PEER_INFO_INTERVAL_S = 10.0
 #: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
-ASK_S = 3.0
-ASK_AGAIN_S = 15.0
+PEER_INFO_TIMEOUT_S = 3.0
+PEER_INFO_RETRY_TIMEOUT_S = 15.0
 #: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
-WARM_S = 0.1
+MAX_TEST_WRITE_S = 0.1
 #: Timeouts of that warm-up, and of each of its writes, s.
-MAX_WARM_UP_S = 5.0
-MAX_CONFIRM_S = 1.0
+WARM_UP_TIMEOUT_S = 5.0
+TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
 LINK_INTERVAL_S = 0.5
 _NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
@@ -86,10 +86,10 @@ class DataLinks:
 
     def __init__(self) -> None:
         self._down_at: dict[str, float] = {}
-        self._peer = ""
-        self._had_at: dict[str, float] = {}
+        self._describe_peer = ""
+        self._last_used_at: dict[str, float] = {}
 
-    def former(self, peer: str, addresses: Sequence[str], there: Sequence[str], now: float) -> list[str]:
+    def former_addresses(self, peer: str, addresses: Sequence[str], pending: Sequence[str], now: float) -> list[str]:
         """Return the peer's previous addresses, from which it may still connect.
 
         :param peer: its node id.
@@ -97,11 +97,15 @@ class DataLinks:
         :param there: those that it has in force still, if the links are being changed.
         :param now: boot time, s.
         """
-        if peer != self._peer:
-            self._peer = peer
-            self._had_at = {}
-        self._had_at |= dict.fromkeys((*addresses, *there), now)
-        return [address for address, at in self._had_at.items() if address not in addresses and now - at < FORMER_S]
+        if peer != self._describe_peer:
+            self._describe_peer = peer
+            self._last_used_at = {}
+        self._last_used_at |= dict.fromkeys((*addresses, *pending), now)
+        return [
+            address
+            for address, at in self._last_used_at.items()
+            if address not in addresses and now - at < FORMER_ADDRESS_MAX_AGE_S
+        ]
 
     def order(self, addresses: Sequence[str], states: Mapping[str, str], now: float) -> list[str]:
         """Return the other gateway's addresses in the order in which its database is to be reached.
@@ -113,7 +117,9 @@ class DataLinks:
         for address, state in states.items():
             if state == "down":
                 self._down_at[address] = now
-        down = [address for address in addresses if now - self._down_at.get(address, float("-inf")) < SOUND_AFTER_S]
+        down = [
+            address for address in addresses if now - self._down_at.get(address, float("-inf")) < LINK_RECOVERY_DELAY_S
+        ]
         # If all are down, none is better than another.
         return (
             [*(address for address in addresses if address not in down), *down]
@@ -153,14 +159,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._rpc = rpc
         self._applied_setup: ReplicatorConfigJson | None = None  # what the replicator has accepted
         self._report: DatabaseReport = {}
-        self._peer_facts: PeerDatabaseInfo | None = None
-        self._peer_facts_id = ""  # the node that it describes
-        self._unseen: ClusterError | None = None
+        self._peer_info: PeerDatabaseInfo | None = None
+        self._peer_info_id = ""  # the node that it describes
+        self._report_error: ClusterError | None = None
         declared = Scope.from_json(config.scope) if config.scope else Scope(())
-        self._pair_scope = PairScope(declared, self._still_shared)
-        self._checks = DataChecks(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
-        self.registry = self._checks.registry
-        self._facts_at = float("-inf")
+        self._pair_scope = PairScope(declared, self._list_still_shared)
+        self._alarms = ReplicationAlarms(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
+        self.registry = self._alarms.registry
+        self._peer_info_at = float("-inf")
         self._condition = Condition.SOUND
         self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
@@ -168,17 +174,17 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
         self._retry_at = 0.0
         self._creating = False
-        self._parted: type | None = None  # the request sent since this gateway is outside of a cluster
+        self._leave_request: type | None = None  # the request sent since this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinks()
-        self._strange = Trouble(log, "The other gateway's database is known")
-        self._facts_timeout_s = ASK_S
+        self._peer_unknown = Trouble(log, "The other gateway's database is known")
+        self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
 
     # -- jobs -------------------------------------------------------------------------------------------------
 
     def periodic_jobs(self) -> Periodic:
         name = Sentence("replication: set-up")
-        return {name: (lambda: SET_UP_INTERVAL_S if self.shared else NOTICE_INTERVAL_S, self.set_up)}
+        return {name: (lambda: SET_UP_INTERVAL_S if self.shared else UNSHARED_POLL_INTERVAL_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
         """Call back as soon as the database is shared. No other job runs before that."""
@@ -204,7 +210,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def section(self, snapshot: Snapshot) -> DataStatus | None:
         if not self.shared:
             return None
-        problem = self._problem or self._unseen
+        problem = self._problem or self._report_error
         return {
             **self._report,
             "set_up": self._applied_setup is not None,
@@ -217,10 +223,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
-            Sentence("replication: positions"): (TEND_INTERVAL_S, self.tend),
+            Sentence("replication: positions"): (POLL_INTERVAL_S, self.poll),
             Sentence("replication: follow"): (FOLLOW_INTERVAL_S, self.follow),
             Sentence("replication: checks"): (CHECK_INTERVAL_S, self.check),
-            Sentence("replication: compare declarations"): (COMPARE_INTERVAL_S, self.compare),
+            Sentence("replication: compare declarations"): (PEER_SYNC_INTERVAL_S, self.sync_with_peer),
             Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_link),
         }
 
@@ -254,7 +260,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return result
 
     def _set_up(self) -> str:
-        dsn = self._credentials().dsn
+        dsn = self._load_credentials().dsn
         self._ensure_running()
         self._update_scope()
         revision_state = self._cluster.revision_state()
@@ -267,19 +273,21 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 worker_api.LeaveCluster if has_left else worker_api.StandBy
             )
             if (
-                self._parted is not request_type
+                self._leave_request is not request_type
             ):  # perhaps an earlier process left the cluster, and ended before this was done
                 if has_left:
                     Path(self._config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
                 self._worker.send(request_type(dsn=dsn, node_id=self._cluster.node_id))
-                self._applied_setup = self._peer_facts = None
-                self._parted = request_type
-            self._checks.forget()
+                self._applied_setup = self._peer_info = None
+                self._leave_request = request_type
+            self._alarms.forget()
             return Sentence("not in a cluster")
-        wanted = self._wanted(dsn, self._peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id))
+        wanted = self._build_setup(
+            dsn, self._describe_peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id)
+        )
         if wanted != self._applied_setup:
             keep = self._cluster.role() == "active" or self._applied_setup is None
-            self._parted = None
+            self._leave_request = None
             self._send_config(wanted, keep_lease=keep)
             self._worker.send(worker_api.StartChecks(passive=self._cluster.role() == "passive"))
         elif self._failure is not None:
@@ -287,7 +295,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 raise self._failure
             self._send_config(wanted, keep_lease=True)
         if checked := self._report.get("checks"):
-            self._renew(checked)  # a stalled apply worker must not wait for the next check
+            self._renew_publications(checked)  # a stalled apply worker must not wait for the next check
         self._restore_publications()
         return Sentence("OK")
 
@@ -309,7 +317,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._applied_setup = setup
         self._failure = None
 
-    def _renew(self, checked: CheckResult) -> None:
+    def _renew_publications(self, checked: CheckResult) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
         if checked.get("renew") and checked["number"] != self._renewed and self._applied_setup is not None:
             self._renewed = checked["number"]
@@ -333,8 +341,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return
         with self._lock:
             self._renew_secrets()
-            wanted = self._wanted(self._credentials().dsn, None, [])
-            self._parted = None
+            wanted = self._build_setup(self._load_credentials().dsn, None, [])
+            self._leave_request = None
             self._send_config(wanted, keep_lease=False)
             self._creating = True  # the job that looks meanwhile finds no cluster yet
         try:
@@ -342,7 +350,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         finally:
             self._creating = False
 
-    def _wanted(self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]) -> ReplicatorConfigJson:
+    def _build_setup(self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]) -> ReplicatorConfigJson:
         return {
             "dsn": dsn,
             "node_id": self._cluster.node_id,
@@ -357,54 +365,54 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "state_dir": str(self._config.state_dir),
         }
 
-    def _peer(self) -> PeerDatabaseJson | None:
+    def _describe_peer(self) -> PeerDatabaseJson | None:
         """Return what is known of the other gateway's database."""
         cluster = self._cluster
         revision_state = cluster.require_revision_state()
         settings = revision_state.applied.settings
         peer = settings.peer_of(cluster.node_id)
         if peer is None:
-            self._peer_facts = None
+            self._peer_info = None
             return None
-        facts = self._ask_facts(peer.node_id)
+        info = self._fetch_peer_info(peer.node_id)
         addresses = link_addresses(settings, peer.node_id)
         former = link_addresses(revision_state.there.settings, peer.node_id) if revision_state.there else []
         return {
             "node_id": peer.node_id,
             "name": peer.name,
             "addresses": addresses,
-            "former": self._links.former(peer.node_id, addresses, former, boot_time_s()),
-            "port": facts["port"] if facts else 5432,
-            "database": facts["database"] if facts else "",
-            "certificate": facts["certificate"] if facts else "",
-            "system": facts["system"] if facts else "",
-            "password": self._password(peer.node_id),
-            "own_password": self._password(cluster.node_id),
+            "former": self._links.former_addresses(peer.node_id, addresses, former, boot_time_s()),
+            "port": info["port"] if info else 5432,
+            "database": info["database"] if info else "",
+            "certificate": info["certificate"] if info else "",
+            "system": info["system"] if info else "",
+            "password": self._derive_password(peer.node_id),
+            "own_password": self._derive_password(cluster.node_id),
         }
 
-    def _ask_facts(self, peer_id: str) -> PeerDatabaseInfo | None:
-        if self._peer_facts is None or self._peer_facts_id != peer_id:
+    def _fetch_peer_info(self, peer_id: str) -> PeerDatabaseInfo | None:
+        if self._peer_info is None or self._peer_info_id != peer_id:
             try:
-                self._peer_facts = self._rpc.send(peer_api.GetDatabaseInfo(), self._facts_timeout_s)
-                self._peer_facts_id = peer_id
+                self._peer_info = self._rpc.send(peer_api.GetDatabaseInfo(), self._peer_info_timeout_s)
+                self._peer_info_id = peer_id
             except ClusterError as error:
-                self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
-                self._peer_facts = None
-                self._facts_timeout_s = ASK_AGAIN_S
+                self._peer_unknown.failed(f"The other gateway's database is not known yet: {error.message}")
+                self._peer_info = None
+                self._peer_info_timeout_s = PEER_INFO_RETRY_TIMEOUT_S
             else:
-                self._strange.over()
-                self._facts_timeout_s = ASK_S
-        return self._peer_facts
+                self._peer_unknown.over()
+                self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
+        return self._peer_info
 
-    def _password(self, server: str) -> str:
+    def _derive_password(self, server: str) -> str:
         """Return the password for the other gateway at a server: both can derive it, so it never travels."""
         key = self._cluster.signing_key()
         return hmac.digest(key.secret, b"postgresql " + server.encode(), hashlib.sha256).hex()
 
-    def tend(self) -> str:
+    def poll(self) -> str:
         """Run the replicator's periodic work for the role, and fetch its report."""
         if self._applied_setup is None:
-            self._ask_condition()
+            self._fetch_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
         peer = self._heartbeat.snapshot()["peer"]
@@ -415,22 +423,22 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             elif role == "passive":
                 self._worker.send(worker_api.MaintainPassive())
             self._report = self._worker.send(worker_api.GetReport())
-            self._checks.seen(self._report, role, peer["role"] if peer else "")
+            self._alarms.observe_report(self._report, role, peer["role"] if peer else "")
             self._condition = Condition(self._report.get("condition", Condition.SOUND))
-            self._unseen = None
+            self._report_error = None
         except ClusterError as error:  # the last report is outdated
-            self._unseen = error
-            self._ask_condition()
+            self._report_error = error
+            self._fetch_condition()
             raise
         finally:
             self.update_alarms()
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
-    def _ask_condition(self) -> None:
+    def _fetch_condition(self) -> None:
         """Fetch the database's condition while there is no report. Without an answer the last one stands."""
         if self._cluster.revision_state() is None:
             self._condition = Condition.SOUND
-        elif self._problem or self._unseen:
+        elif self._problem or self._report_error:
             with suppress(ClusterError):
                 reply = self._worker.send(worker_api.GetCondition())
                 self._condition = Condition(reply.get("condition", self._condition))
@@ -446,10 +454,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return Sentence("no other gateway")
         if self._cluster.role() != "passive":
             return Sentence("this gateway is not passive")
-        shown = self._report
-        if shown.get("following", {}).get("under_way"):
-            return str(shown["following"]["step"])
-        if shown.get("follows") and not shown["following"]["error"]:
+        report = self._report
+        if report.get("following", {}).get("under_way"):
+            return str(report["following"]["step"])
+        if report.get("follows") and not report["following"]["error"]:
             return Sentence("replicating")
         fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
@@ -469,13 +477,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """After joining: wait for the initial copy to start, and return what prevents it."""
         if not self.notice():
             return []
-        deadline = time.monotonic() + FIRST_STEPS_S
+        deadline = time.monotonic() + REPLICATION_START_TIMEOUT_S
         self._report = {}  # it may be of a former cluster
         while time.monotonic() < deadline:
             if self._report.get("follows") or self._report.get("following", {}).get("tables"):
                 return []
-            time.sleep(FIRST_STEPS_INTERVAL_S)
-        problem = self._problem or self._unseen
+            time.sleep(REPLICATION_START_INTERVAL_S)
+        problem = self._problem or self._report_error
         following = self._report.get("following", {})
         why = (problem and problem.message) or following.get("error") or following.get("step")
         why = why or Sentence("nothing has been copied yet")
@@ -493,13 +501,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Check the database for effects of a migration, an operator or a full disk."""
         if self._applied_setup is None:
             return Sentence("not set up yet")
-        found = self._checks.run(self._cluster.role())
+        result = self._alarms.run(self._cluster.role())
         with self._lock:
-            self._renew(found)
-        if found["error"]:
-            raise RequestRefused(found["error"])
-        findings = Sentence("findings: %(n)s", n=len(found["findings"])) if found["findings"] else ""
-        return joined([*found["done"], findings], "; ") or Sentence("OK")
+            self._renew_publications(result)
+        if result["error"]:
+            raise RequestRefused(result["error"])
+        findings = Sentence("findings: %(n)s", n=len(result["findings"])) if result["findings"] else ""
+        return joined([*result["done"], findings], "; ") or Sentence("OK")
 
     def choose_link(self) -> str:
         """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
@@ -515,37 +523,37 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
         return Sentence("via %(address)s", address=order[0])
 
-    def compare(self) -> str:
+    def sync_with_peer(self) -> str:
         """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
         if self._applied_setup is None or self._applied_setup["peer"] is None:
-            self._checks.peer_silent(gone=True)
+            self._alarms.clear_peer_alarms(gone=True)
             return Sentence("no other gateway")
         try:
-            if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
-                self._checks.last_sent = alarms
+            if (alarms := self._alarms.own_alarms()) != self._alarms.last_sent:
+                self._alarms.last_sent = alarms
                 self._rpc.send(peer_api.SendAlarms(alarms=alarms))
-            if (now := boot_time_s()) - self._facts_at < FACTS_INTERVAL_S:
+            if (now := boot_time_s()) - self._peer_info_at < PEER_INFO_INTERVAL_S:
                 return Sentence("OK")
-            self._facts_at = now
-            facts = self._rpc.send(peer_api.GetDatabaseInfo())
+            self._peer_info_at = now
+            info = self._rpc.send(peer_api.GetDatabaseInfo())
         except PeerUnavailable as error:
-            self._checks.peer_silent()
+            self._alarms.clear_peer_alarms()
             return error.message
-        self._checks.take_peer_facts(facts)
+        self._alarms.observe_peer_info(info)
         with self._lock:
-            if self._peer_facts is not None:
-                self._peer_facts = facts
+            if self._peer_info is not None:
+                self._peer_info = info
         return Sentence("OK")
 
     def proofs(self) -> Iterable[Proof]:
         if not self.shared or self._cluster.peer() is None:
             return ()
-        return list(self._checks.proofs())
+        return list(self._alarms.proofs())
 
     def update_alarms(self) -> None:
-        problem = self._problem or self._unseen
+        problem = self._problem or self._report_error
         formed = self._cluster.revision_state() is not None
-        self._checks.update((problem.message, problem.remedy) if problem and formed else None)
+        self._alarms.update((problem.message, problem.remedy) if problem and formed else None)
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
@@ -560,11 +568,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
         listen = [str(link.ends[node_id].address.ip) for link in links]
         try:
-            with self._unconfigured() as (dsn, scope):
+            with self._without_setup() as (dsn, scope):
                 survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
             return DatabaseFacts.from_dict(survey)
         except ClusterError as error:
-            return preflight.unknown(error)
+            return preflight.unreachable_database(error)
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return what keeps this gateway's database from being shared."""
@@ -578,7 +586,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if not self.notice():
             return None
-        with self._unconfigured() as (dsn, scope):
+        with self._without_setup() as (dsn, scope):
             return self._worker.send(worker_api.CountRows(dsn=dsn, scope=scope)).get("rows")
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
@@ -586,7 +594,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
         :raises ClusterError: the database does not answer.
         """
-        with self._unconfigured() as (dsn, scope):
+        with self._without_setup() as (dsn, scope):
             reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
         return preflight.layouts_from(reply["layouts"])
 
@@ -602,15 +610,15 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _renew_secrets(self) -> None:
         self._ensure_running()
         path = Path(self._config.state_dir) / CREDENTIALS
-        self._worker.send(worker_api.RenewSecrets(dsn=self._credentials().dsn, path=str(path)))
+        self._worker.send(worker_api.RenewSecrets(dsn=self._load_credentials().dsn, path=str(path)))
 
     @contextmanager
-    def _unconfigured(self) -> Iterator[tuple[str, str]]:
+    def _without_setup(self) -> Iterator[tuple[str, str]]:
         """Keep the replicator running for a request that needs no configuration, and yield its DSN and scope."""
         with self._lock:
             self._ensure_running()
             self._update_scope()
-            yield self._credentials().dsn, self._scope.to_json()
+            yield self._load_credentials().dsn, self._scope.to_json()
 
     # -- the scope --------------------------------------------------------------------------------------------
 
@@ -623,7 +631,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Return this pair's scope as JSON, with the tables that its patterns cover."""
         if not self.notice():
             raise RequestRefused(_NOT_PREPARED)
-        with self._unconfigured() as (dsn, scope):
+        with self._without_setup() as (dsn, scope):
             return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
 
     def _update_scope(self) -> None:
@@ -632,9 +640,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
-    def _still_shared(self, peer_id: str) -> list[str]:
+    def _list_still_shared(self, peer_id: str) -> list[str]:
         scope = self._pair_scope.declared.to_json()
-        dsn = self._credentials().dsn
+        dsn = self._load_credentials().dsn
         request = worker_api.ListStillShared(dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
         return self._worker.send(request)["tables"]
 
@@ -649,14 +657,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if self._applied_setup is None or self._cluster.role() != "active":
             return
-        deadline = time.monotonic() + MAX_WARM_UP_S
+        deadline = time.monotonic() + WARM_UP_TIMEOUT_S
         while True:
             try:
-                answer = self._worker.send(worker_api.ConfirmWrites(patience_s=MAX_CONFIRM_S), MAX_WARM_UP_S)
+                answer = self._worker.send(worker_api.ConfirmWrites(patience_s=TEST_WRITE_TIMEOUT_S), WARM_UP_TIMEOUT_S)
             except ClusterError as error:
                 log.warning("The failover proceeds without a test write: %s", error.message)
                 return
-            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < WARM_S):
+            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < MAX_TEST_WRITE_S):
                 return
             if time.monotonic() > deadline:
                 break
@@ -667,8 +675,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         slow = Sentence(
             "%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than %(fast)s s.",
             name=name,
-            limit=f"{MAX_WARM_UP_S:.0f}",
-            fast=WARM_S,
+            limit=f"{WARM_UP_TIMEOUT_S:.0f}",
+            fast=MAX_TEST_WRITE_S,
         )
         if answer["confirmed"]:
             last = Sentence("The last write took %(seconds)s s.", seconds=seconds)
@@ -698,35 +706,35 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         :param routes: by kind of link, with the new addresses.
         :param peer: name of the other gateway.
         """
-        if not routes or self._applied_setup is None or self._peer_facts is None:
+        if not routes or self._applied_setup is None or self._peer_info is None:
             return
-        yield from preflight.check_port(routes, self._peer_facts["port"], peer)
+        yield from preflight.check_port(routes, self._peer_info["port"], peer)
         own = {kind: PeerRoute(route.local, route.local) for kind, route in routes.items()}
         yield from preflight.check_port(own, self.get_database_info()["port"], self._config.node_name)
 
     @handles(peer_api.GetDatabaseInfo)
     def get_database_info(self) -> PeerDatabaseInfo:
-        credentials = self._credentials()
+        credentials = self._load_credentials()
         server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
         self._update_scope()
-        return {**server, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
+        return {**server, "scope": self._scope.digests(), "alarms": self._alarms.own_alarms()}
 
-    def _credentials(self) -> Credentials:
-        found = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)
-        if found is None:
+    def _load_credentials(self) -> Credentials:
+        credentials = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)
+        if credentials is None:
             raise RequestRefused(_NOT_PREPARED, Sentence("Run `flask cluster database prepare` as root."))
-        return found
+        return credentials
 
     @handles(peer_api.SendAlarms)
     def receive_alarms(self, request: peer_api.SendAlarms) -> None:
-        self._checks.take_peer_alarms(request.alarms)
+        self._alarms.set_peer_alarms(request.alarms)
 
     @handles(peer_api.GetPeerForkPoint)
     def get_peer_fork_point(self) -> PeerForkPoint:
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
-        self._facts_at = float("-inf")  # the peer may follow with another database
+        self._peer_info_at = float("-inf")  # the peer may follow with another database
         return {**self._worker.send(worker_api.GetForkPoint()), "role": role}
 
 

@@ -257,14 +257,14 @@ def install(connection: Connection) -> None:
     connection.execute(_FUNCTIONS.encode())
 
 
-def row_trigger(table: sql.Identifier, creation: sql.Composable) -> sql.Composed:
+def row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sql.Composed:
     """Return the statement with which the agent runs a CREATE TRIGGER FOR EACH ROW on a table."""
     return sql.SQL("SELECT hsmx_cluster.create_row_trigger({}, {}, true)").format(
         table.as_string(None), creation.as_string(None)
     )
 
 
-def readers(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
+def group_by_reader(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
     """Return for each role the tables or sequences that it reads. One that its role cannot read whole is left out."""
     return {role: set(oids) for role, oids in connection.execute(_READERS, (list(relations),))}
 

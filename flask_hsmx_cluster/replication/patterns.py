@@ -6,14 +6,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
-from .rules import Local, rules_where
+from .rules import Local, default_rules
 from .scope import TableScope
 
 _WILDCARDS = "*?["
 #: The default rules that keep rows on one gateway, for either value of ``HSMX_CLUSTER_LOCAL_INTERFACES``.
 _PROTECTING_RULES = [
     rule
-    for rule in dict.fromkeys((*rules_where("wan"), *rules_where("lan")))
+    for rule in dict.fromkeys((*default_rules("wan"), *default_rules("lan")))
     if isinstance(rule.declaration, Local) or rule.declaration.rows
 ]
 
@@ -29,7 +29,7 @@ def matches(pattern: TableScope, schema: str, table: str) -> bool:
     A broad pattern such as ``*`` does not share what a default rule keeps local. ``backup_code*`` does, because it
     names the rule's word itself.
     """
-    if not (_fits(schema, pattern.schema) and _fits(table, pattern.table)):
+    if not (_matches_glob(schema, pattern.schema) and _matches_glob(table, pattern.table)):
         return False
     return pattern.kind == "local" or all(rule.fits(pattern.table) for rule in _PROTECTING_RULES if rule.fits(table))
 
@@ -49,5 +49,5 @@ def expand(patterns: tuple[TableScope, ...], tables: Iterable[tuple[str, str]]) 
     ]
 
 
-def _fits(name: str, glob: str) -> bool:
+def _matches_glob(name: str, glob: str) -> bool:
     return name == glob or fnmatchcase(name, glob)  # a table's own name may contain brackets

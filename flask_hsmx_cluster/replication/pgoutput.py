@@ -379,7 +379,7 @@ def _column_count(data: bytes, position: int) -> int:
     return count
 
 
-def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS) -> tuple[Row, int]:
+def _row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
@@ -394,7 +394,7 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS
     position += 2
     total = len(data)
     values: list[Value] = []
-    for _ in range(min(count, most)):
+    for _ in range(min(count, max_columns)):
         kind = data[position]
         if kind == 0x74:  # t: text
             start = position + 5

@@ -15,7 +15,7 @@ from ..peer.http_client import PeerRoute
 from ..sentence import Sentence, joined
 from ..values import PortNumber, Text, between, matches, max_length, printable, read
 from .scope import MAX_TABLES
-from .table_schema import Layout, differences
+from .table_schema import Layout, compare_layouts
 from .worker_api import SurveyJson
 
 #: Disk space that must remain free after the copy, bytes.
@@ -89,31 +89,31 @@ class DatabaseFacts:
         :raises ValueError: they are malformed.
         """
         try:
-            facts = read(_ReportedFacts, data)
+            database = read(_ReportedFacts, data)
         except ValueError as error:
             raise ValueError(f"facts of a database are malformed: {error}") from None
-        findings = tuple(Finding(**entry) for entry in facts["findings"][:_MAX_FINDINGS])
+        findings = tuple(Finding(**entry) for entry in database["findings"][:_MAX_FINDINGS])
         return cls(
-            facts["port"],
-            facts["version"],
-            facts["system"],
-            facts["tables"],
-            facts["shared_bytes"],
-            facts["free_bytes"],
+            database["port"],
+            database["version"],
+            database["system"],
+            database["tables"],
+            database["shared_bytes"],
+            database["free_bytes"],
             findings,
         )
 
 
-def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | None:
+def identified(database: DatabaseFacts | None, node_id: str) -> DatabaseFacts | None:
     """Return facts that name the gateway instead of its server.
 
     Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
     if both gateways report the same.
     """
-    return None if facts is None else replace(facts, system=str(int(node_id[:16], 16)))
+    return None if database is None else replace(database, system=str(int(node_id[:16], 16)))
 
 
-def unknown(error: ClusterError) -> DatabaseFacts:
+def unreachable_database(error: ClusterError) -> DatabaseFacts:
     """Return the facts of a database that does not answer."""
     finding = Finding(
         "database_silent",
@@ -146,12 +146,12 @@ def check_own(gateway: GatewayData) -> Iterator[Finding]:
 
 def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
     """Check that the joiner's database can become a replica of the creator's."""
-    here = joiner.database
-    there = creator.database
-    if here is None and there is None:
+    joiner_database = joiner.database
+    creator_database = creator.database
+    if joiner_database is None and creator_database is None:
         return
-    if here is None or there is None:
-        unprepared, prepared = (joiner, creator) if here is None else (creator, joiner)
+    if joiner_database is None or creator_database is None:
+        unprepared, prepared = (joiner, creator) if joiner_database is None else (creator, joiner)
         yield Finding(
             "database_not_shared",
             Sentence(
@@ -162,23 +162,25 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
             Sentence("Run `flask cluster database prepare` as root on %(name)s, then try again.", name=unprepared.name),
         )
         return
-    if not here.version or not there.version:
+    if not joiner_database.version or not creator_database.version:
         return  # an unreachable database is already reported
-    if here.version // 10000 != there.version // 10000:
+    if joiner_database.version // 10000 != creator_database.version // 10000:
         yield Finding(
             "database_versions_differ",
             Sentence(
                 "%(name)s has PostgreSQL %(version)s, and %(creator)s has PostgreSQL %(there)s.",
                 name=joiner.name,
-                version=here.version // 10000,
+                version=joiner_database.version // 10000,
                 creator=creator.name,
-                there=there.version // 10000,
+                there=creator_database.version // 10000,
             ),
             Sentence("The two versions work together. Install the same version on both gateways soon."),
             blocking=False,
         )
-    yield from check_scopes(joiner.name, _declared(here), creator.name, _declared(there))
-    yield from _space(joiner.name, here, there)
+    yield from check_scopes(
+        joiner.name, _declaration_digests(joiner_database), creator.name, _declaration_digests(creator_database)
+    )
+    yield from _check_disk_space(joiner.name, joiner_database, creator_database)
 
 
 def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]) -> Iterator[Finding]:
@@ -187,19 +189,19 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
     :param own: the digest of each table's declaration.
     """
     only = ((own_name, own.keys() - peer.keys()), (peer_name, peer.keys() - own.keys()))
-    words = [
+    descriptions = [
         Sentence("only %(name)s shares %(tables)s", name=name, tables=listed(tables)) for name, tables in only if tables
     ]
     if otherwise := {name for name in own.keys() & peer.keys() if own[name] != peer[name]}:
-        words.append(Sentence("they declare %(tables)s differently", tables=listed(otherwise)))
-    if words:
+        descriptions.append(Sentence("they declare %(tables)s differently", tables=listed(otherwise)))
+    if descriptions:
         yield Finding(
             "scopes_differ",
             Sentence(
                 "%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
                 own_name=own_name,
                 peer_name=peer_name,
-                found=joined(words, "; "),
+                found=joined(descriptions, "; "),
             ),
             Sentence(
                 "Install the same firmware on both gateways and restart their agents. `flask cluster "
@@ -211,7 +213,7 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
 def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
     """Return the tables that both have and that look different, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
-    return [name for name in names if _looks_different(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
+    return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
 
 
 def check_layouts(
@@ -221,7 +223,7 @@ def check_layouts(
 
     :param own: of the joiner, by name.
     """
-    yield from differences(peer, own, creator, joiner)
+    yield from compare_layouts(peer, own, creator, joiner)
 
 
 def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
@@ -255,9 +257,9 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
 def listed(names: Sequence[str] | set[str]) -> str:
     """Return the first few names as a list in words."""
     ordered = sorted(name.removeprefix("public.") for name in names)
-    shown = ", ".join(ordered[:MAX_NAMES_SHOWN])
+    first_names = ", ".join(ordered[:MAX_NAMES_SHOWN])
     more = len(ordered) - MAX_NAMES_SHOWN
-    return Sentence("%(names)s and %(n)s more", names=shown, n=more) if more > 0 else shown
+    return Sentence("%(names)s and %(n)s more", names=first_names, n=more) if more > 0 else first_names
 
 
 def layouts_from(data: object) -> dict[str, Layout]:
@@ -270,31 +272,31 @@ def layouts_from(data: object) -> dict[str, Layout]:
     return {layout.name: layout for layout in map(Layout.from_dict, data)}
 
 
-def _space(name: str, here: DatabaseFacts, there: DatabaseFacts) -> Iterator[Finding]:
+def _check_disk_space(name: str, joiner: DatabaseFacts, creator: DatabaseFacts) -> Iterator[Finding]:
     """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
-    needed = 2 * there.shared_bytes + here.shared_bytes + SPARE_BYTES
-    if here.free_bytes is not None and here.free_bytes < needed:
+    needed = 2 * creator.shared_bytes + joiner.shared_bytes + SPARE_BYTES
+    if joiner.free_bytes is not None and joiner.free_bytes < needed:
         yield Finding(
             "database_space",
             Sentence(
                 "%(name)s has %(free_bytes)s free for its database, but the initial copy may need %(needed)s.",
                 name=name,
-                free_bytes=_megabytes(here.free_bytes),
-                needed=_megabytes(needed),
+                free_bytes=_format_megabytes(joiner.free_bytes),
+                needed=_format_megabytes(needed),
             ),
             Sentence("Free some disk space on %(name)s, or move its PostgreSQL to a larger disk.", name=name),
         )
 
 
-def _megabytes(size: int) -> str:
+def _format_megabytes(size: int) -> str:
     return f"{size // 1_000_000} MB"
 
 
-def _declared(facts: DatabaseFacts) -> dict[str, str]:
-    return {name: declared for name, (declared, _looks) in facts.tables.items()}
+def _declaration_digests(database: DatabaseFacts) -> dict[str, str]:
+    return {name: declared for name, (declared, _looks) in database.tables.items()}
 
 
-def _looks_different(own: str, peer: str) -> bool:
+def _layouts_differ(own: str, peer: str) -> bool:
     return bool(own and peer) and own != peer
 
 

@@ -21,11 +21,11 @@ from ..values import Address, write
 from . import commit_defaults, server_certificate
 from .access import (
     PEER_CERTIFICATE,
-    checked_addresses,
-    checked_database,
-    present_access,
+    admitted_addresses,
+    parse_addresses,
     remove_access,
     set_password,
+    validate_database_name,
     write_access,
 )
 from .config import Credentials
@@ -49,13 +49,13 @@ from .requirements import (
     SETTINGS,
     Setting,
     check_server,
-    configured,
-    listening,
+    classify_setting,
+    listen_setting,
     missing_role_settings,
+    read_settings,
     required_settings,
-    state,
 )
-from .server_certificate import CertificateFiles, belong_together, new_certificate
+from .server_certificate import CertificateFiles, key_matches_certificate, new_certificate
 
 #: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
 ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
@@ -121,18 +121,18 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     :raises RequestRefused: an address or the database's name is invalid.
     :raises DatabaseFailure: the server refused; a later run continues from there.
     """
-    addresses = checked_addresses(listen)
-    database = checked_database(connection.info.dbname)
+    addresses = parse_addresses(listen)
+    database = validate_database_name(connection.info.dbname)
     if findings := list(check_server(connection)):
         raise ChecksFailed(findings)
     changes: list[Change] = []
-    certificate = _certificate(connection, changes)
+    certificate = _ensure_certificate(connection, changes)
     reverted = _revert_commit_timestamps(connection, changes)
     _set_commit_defaults(connection, changes)
-    restart = _settings(connection, addresses, changes) or reverted
+    restart = _correct_settings(connection, addresses, changes) or reverted
     make_roles(connection, changes)
     _save_originals(connection, _load_originals(connection))  # now the role can take its copy
-    if write_access(connection, present_access(connection) or ()):
+    if write_access(connection, admitted_addresses(connection) or ()):
         changes.append(
             Change(
                 "pg_hba.conf",
@@ -140,7 +140,7 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
                 f"{AGENT_ROLE} only over the Unix socket, {PEER_ROLE} from no address until the gateways are paired",
             )
         )
-    dsn = _login(connection, database, stored, changes)
+    dsn = _ensure_agent_login(connection, database, stored, changes)
     return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
 
 
@@ -153,7 +153,7 @@ def bring_up_to_date(connection: Connection) -> None:
         move_certificate(connection)
         _set_commit_defaults(connection, [])
         _revert_commit_timestamps(connection, [])
-        if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
+        if classify_setting(RECEIVER_TIMEOUT, read_settings(connection)) == "wrong":
             change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
             reload_configuration(connection)
 
@@ -161,11 +161,11 @@ def bring_up_to_date(connection: Connection) -> None:
 # ---- certificate ----
 
 
-def _certificate(connection: Connection, changes: list[Change]) -> str:
+def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
     """Give the server the cluster's certificate, a new one unless it has one; return it."""
     former = server_certificate.locate(connection)
     certificate, key = former.read(connection)
-    is_new = not belong_together(certificate, key)  # also after a crash between writing the two
+    is_new = not key_matches_certificate(certificate, key)  # also after a crash between writing the two
     if is_new:
         certificate, key = new_certificate()
     files = _install_certificate(connection, former, certificate, key)
@@ -180,7 +180,7 @@ def move_certificate(connection: Connection) -> None:
     """Move the certificate of a prepared server to where a major upgrade keeps it."""
     if former := server_certificate.configured_files(connection):
         certificate, key = former.read(connection)
-        if belong_together(certificate, key):
+        if key_matches_certificate(certificate, key):
             _install_certificate(connection, former, certificate, key)
 
 
@@ -189,7 +189,7 @@ def _install_certificate(
 ) -> CertificateFiles:
     files = server_certificate.store(connection, certificate, key)
     # PostgreSQL's default names are set too, because pg_upgradecluster overwrites them in postgresql.conf.
-    if not files.settings.items() <= _auto_conf(connection).items():
+    if not files.settings.items() <= _read_auto_conf(connection).items():
         change_settings(connection, files.settings)
         _reload_and_wait(connection)
     if files != former:
@@ -223,7 +223,7 @@ def renew_secrets(connection: Connection, path: Path) -> None:
 
 def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
     """Change settings with ``ALTER SYSTEM``, recording their original values first."""
-    present = _auto_conf(connection)
+    present = _read_auto_conf(connection)
     former = _load_originals(connection)
     _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
     for name, value in values.items():
@@ -235,7 +235,7 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
 
     Settings without which the server would not start with third-party replication slots are kept.
     """
-    present = _auto_conf(connection)
+    present = _read_auto_conf(connection)
     former = _load_originals(connection)
     if former:
         _save_originals(connection, former)
@@ -257,7 +257,7 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
 
 def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> bool:
     """Restore :data:`COMMIT_TIMESTAMPS` if an older version turned it on; return whether it did."""
-    if _auto_conf(connection).get(COMMIT_TIMESTAMPS) != "on":
+    if _read_auto_conf(connection).get(COMMIT_TIMESTAMPS) != "on":
         return False
     originals = _load_originals(connection)
     if COMMIT_TIMESTAMPS not in originals:
@@ -270,7 +270,7 @@ def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> 
 
 
 def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
-    waits = commit_defaults.server_waits(connection)
+    waits = commit_defaults.has_default_commit_mode(connection)
     if waits or _has_commit_defaults(connection):  # a database that was created anew has lost its value
         with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)):
             commit_defaults.set_overrides(connection)
@@ -282,10 +282,10 @@ def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
 
 def _has_commit_defaults(connection: Connection) -> bool:
     name = commit_defaults.SETTING
-    return name in _load_originals(connection) and _auto_conf(connection).get(name) == commit_defaults.LOCAL
+    return name in _load_originals(connection) and _read_auto_conf(connection).get(name) == commit_defaults.LOCAL
 
 
-def _auto_conf(connection: Connection) -> dict[str, str]:
+def _read_auto_conf(connection: Connection) -> dict[str, str]:
     with failures(Sentence("PostgreSQL's settings cannot be read")):
         return dict(connection.execute(_AUTO_CONF).fetchall())
 
@@ -296,7 +296,7 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
         return dict(json.loads(content))
     with suppress(TypeError, ValueError):  # there is no role, or its comment is not the copy
         return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
-    present = _auto_conf(connection)
+    present = _read_auto_conf(connection)
     files = server_certificate.configured_files(connection)
     if files is None:
         return {}
@@ -324,16 +324,16 @@ def _alter_system(connection: Connection, name: str, value: str | None) -> None:
             connection.execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(setting, sql.Literal(value)))
 
 
-def _settings(connection: Connection, listen: Sequence[Address], changes: list[Change]) -> bool:
+def _correct_settings(connection: Connection, listen: Sequence[Address], changes: list[Change]) -> bool:
     """Correct unsuitable settings; return whether a restart is needed."""
-    present = configured(connection)
+    present = read_settings(connection)
     value, waiting = present["listen_addresses"]
-    wanted = [listening(waiting or value, listen), *required_settings(connection)]
-    wrong = [setting for setting in wanted if state(setting, present) == "wrong"]
+    wanted = [listen_setting(waiting or value, listen), *required_settings(connection)]
+    wrong = [setting for setting in wanted if classify_setting(setting, present) == "wrong"]
     change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
     states = reload_until_applied(connection, wanted)
-    if refused := [name for name, found in states.items() if found == "wrong"]:
+    if refused := [name for name, setting_state in states.items() if setting_state == "wrong"]:
         raise DatabaseFailure(
             Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
             Sentence("Check whether the server's command line overrides it, and check the PostgreSQL log."),
@@ -346,8 +346,8 @@ def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> d
     reload_configuration(connection)
     deadline = time.monotonic() + RELOAD_TIMEOUT_S
     while True:
-        present = configured(connection)
-        states = {setting.name: state(setting, present) for setting in wanted}
+        present = read_settings(connection)
+        states = {setting.name: classify_setting(setting, present) for setting in wanted}
         if "wrong" not in states.values() or time.monotonic() > deadline:
             return states
         time.sleep(0.02)
@@ -384,10 +384,10 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
             verb = "CREATE" if good is None else "ALTER"
             connection.execute(sql.SQL(f"{verb} ROLE {{}} {attributes}").format(sql.Identifier(role)))
         changes.append(Change(f"role {role}", "" if good is None else "other attributes", attributes))
-    _role_settings(connection, changes)
+    _correct_role_settings(connection, changes)
 
 
-def _role_settings(connection: Connection, changes: list[Change]) -> None:
+def _correct_role_settings(connection: Connection, changes: list[Change]) -> None:
     with failures(Sentence("The settings of the cluster's roles cannot be changed")):
         for role, name in missing_role_settings(connection):
             value = ROLE_SETTINGS[role][name]
@@ -399,7 +399,9 @@ def _role_settings(connection: Connection, changes: list[Change]) -> None:
             changes.append(Change(f"{name} of the role {role}", "", value))
 
 
-def _login(connection: Connection, database: str, stored: Credentials | None, changes: list[Change]) -> str:
+def _ensure_agent_login(
+    connection: Connection, database: str, stored: Credentials | None, changes: list[Change]
+) -> str:
     """Return the agent's connection string, with the stored password if that still works, else with a new one."""
     sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
     if not sockets.startswith("/"):
@@ -407,7 +409,7 @@ def _login(connection: Connection, database: str, stored: Credentials | None, ch
             Sentence("PostgreSQL has no Unix socket in a directory."), Sentence("Set unix_socket_directories.")
         )
     base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
-    if stored is not None and _same(stored.dsn, base) and _works(stored.dsn):
+    if stored is not None and _dsn_matches(stored.dsn, base) and _can_connect(stored.dsn):
         return stored.dsn
     password = secrets.token_urlsafe(32)
     set_password(connection, AGENT_ROLE, password)
@@ -415,15 +417,15 @@ def _login(connection: Connection, database: str, stored: Credentials | None, ch
     return make_conninfo(**base, password=password)
 
 
-def _same(dsn: str, base: Mapping[str, object]) -> bool:
+def _dsn_matches(dsn: str, base: Mapping[str, object]) -> bool:
     try:
-        found = psycopg.conninfo.conninfo_to_dict(dsn)
+        parameters = psycopg.conninfo.conninfo_to_dict(dsn)
     except psycopg.Error:
         return False  # an invalid DSN is replaced
-    return all(str(found.get(key)) == str(value) for key, value in base.items())
+    return all(str(parameters.get(key)) == str(value) for key, value in base.items())
 
 
-def _works(dsn: str) -> bool:
+def _can_connect(dsn: str) -> bool:
     try:
         psycopg.connect(dsn, connect_timeout=CONNECT_TIMEOUT_S).close()
     except psycopg.OperationalError:

@@ -20,12 +20,12 @@ from .scope import Scope
 from .sequences import Sequences
 
 #: Polling interval, s.
-LOOK_INTERVAL_S = 0.001
+POLL_INTERVAL_S = 0.001
 #: Timeout for a terminated apply worker or session to exit, s.
-MAX_END_S = 1.0
+TERMINATE_TIMEOUT_S = 1.0
 
 #: A position before every other one.
-NOWHERE = "0/0"
+ZERO_LSN = "0/0"
 # A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
 # A term that ended before it was settled leaves its subscriptions. If nothing was applied since, the peer
 # still lacks that term's writes, so the slots must not skip them.
@@ -94,7 +94,7 @@ def promote(
     """Make the database writable, whatever the peer's state.
 
     Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
-    another transaction. :func:`settle` does the rest, off the critical path.
+    another transaction. :func:`complete_promotion` does the rest, off the critical path.
 
     :param until_s: boot time at which the lease ends, s.
     :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
@@ -117,13 +117,16 @@ def promote(
             raise DatabaseFailure(finding.text, finding.remedy)
         if following:
             end_following(connection)
-        reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}
+        reported = {
+            **(known or {}),
+            **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
+        }
         connection.execute(_DISABLE)
         # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
         # would cost 10 ms, or 1 s if the peer is frozen.
         end_sessions(connection, _APPLYING)
-        applied = {name: lsn for name, lsn, _ in _reached(connection)}
-        main, bulk = (applied.get(name, NOWHERE) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
+        applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
+        main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
             # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
             connection.execute(b"SET LOCAL synchronous_commit = off", prepare=True)
@@ -135,15 +138,15 @@ def promote(
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
         write_fence.grant(connection, term, until_s)
-        return Fork(term, main, bulk, row[0] if row else NOWHERE)
+        return Fork(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
-def _reached(connection: Connection) -> list[tuple[str, str, str]]:
+def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
     rows = connection.execute(_REACHED, prepare=True).fetchall()
-    return [(name, applied or NOWHERE, reported or NOWHERE) for name, applied, reported in rows]
+    return [(name, applied or ZERO_LSN, reported or ZERO_LSN) for name, applied, reported in rows]
 
 
-def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
+def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
     """After a promotion: let the fork slots begin where this term began, and forget the subscriptions.
 
     Until then a rejoin must not begin. Idempotent.
@@ -173,8 +176,8 @@ def warm_up(connection: Connection, sequences: Sequences) -> None:
         sequences.keep_ahead(connection)
         if connection not in _warm:  # EXPLAIN plans these writes without executing them
             _warm.add(connection)
-            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[NOWHERE] * 4, 0))
-            connection.execute(b"EXPLAIN " + write_fence.GRANT, (0, 0))
+            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
+            connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
 
 
 def end_following(connection: Connection) -> None:
@@ -184,14 +187,14 @@ def end_following(connection: Connection) -> None:
 
 def end_sessions(connection: Connection, sessions: bytes) -> None:
     """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
-    deadline = time.monotonic() + MAX_END_S
+    deadline = time.monotonic() + TERMINATE_TIMEOUT_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
             raise DatabaseFailure(
                 Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
             )
         connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def demote(connection: Connection, timeout_s: float) -> bool:
@@ -213,21 +216,21 @@ def end_writes(connection: Connection, timeout_s: float) -> bool:
     with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, timeout_s)
-        if not orderly and commit_mode.name(connection):
+        if not orderly and commit_mode.configured_standby_name(connection):
             with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
                 commit_mode.set_name(connection, NOBODY)
-        deadline = time.monotonic() + MAX_END_S
+        deadline = time.monotonic() + TERMINATE_TIMEOUT_S
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
                     Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
                 )
-            time.sleep(LOOK_INTERVAL_S)
+            time.sleep(POLL_INTERVAL_S)
         return orderly
 
 
-def give_up(connection: Connection, timeout_s: float) -> bool:
+def drain_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes for a handover; False if a transaction did not end in time, and this gateway was demoted at once.
 
     If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
@@ -246,7 +249,7 @@ def warm_up_handover(connection: Connection) -> None:
         connection.execute(statement, prepare=True)
 
 
-def confirmed(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
+def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
     """Wait until the peer has everything that was written here; False if not in that time.
 
     :param bulk_slot: also wait until the peer has applied this stream.
@@ -258,7 +261,7 @@ def confirmed(connection: Connection, slot: str, timeout_s: float, bulk_slot: st
     while not _has_passed(connection, position, slot, bulk_slot):
         if time.monotonic() > deadline:
             return False
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
     return True
 
 
@@ -274,5 +277,5 @@ def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
     while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
         if time.monotonic() >= deadline:
             return False
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
     return True

@@ -79,7 +79,7 @@ def install(connection: Connection) -> None:
     connection.execute(_FORGET_AFTER_DOWNGRADE)
 
 
-def altered(connection: Connection) -> list[str]:
+def altered_publications(connection: Connection) -> list[str]:
     """Return the cluster's publications that somebody has changed or dropped, until that is mended."""
     return sorted(name for (name,) in connection.execute(_ALTERED.encode(), prepare=True))
 
@@ -95,7 +95,7 @@ def record(connection: Connection) -> None:
     connection.execute(f"INSERT INTO hsmx_cluster.publication_row {_CATALOG_ROWS}".encode())
 
 
-def gaps(connection: Connection) -> list[str]:
+def publications_with_gaps(connection: Connection) -> list[str]:
     """Return the publications whose slot has missed rows."""
     return [name for (name,) in connection.execute("SELECT publication FROM hsmx_cluster.publication_gap")]
 

@@ -29,7 +29,7 @@ from psycopg import sql
 
 from ..sentence import Sentence
 from . import owner_rights, subscriptions, timelines
-from .catalog import Name, SchemaMismatch, SharedTable, counterparts, shared_tables
+from .catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, shared_tables
 from .connections import (
     SLOT_TIMEOUT_S,
     Connection,
@@ -43,18 +43,18 @@ from .connections import (
 from .migration import state as migration_state
 from .names import MIGRATED, SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
-from .promotion import NOWHERE, Fork
+from .promotion import ZERO_LSN, Fork
 from .quarantine.store import Changes, Kept, Slot, Source, Values, forget_bases, keep, peek
 from .row_resync import Replacement
 from .row_sql import Key
 from .scope import Scope
 
-Way = Literal["resume", "replace", "compare"]
+Strategy = Literal["resume", "replace", "compare"]
 
 #: WAL in the slot that is applied transaction by transaction; more is replaced in bulk, bytes.
-MAX_APPLIED: Final = 4 << 20
+MAX_APPLIED_BYTES: Final = 4 << 20
 #: How long the active gateway's open transactions may keep a rejoin waiting, s.
-TIMEOUT_S: Final = 600.0
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 
 _WORKER: Final = b"""
 SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
@@ -82,7 +82,7 @@ class RejoinStep:
 
 
 @dataclass(frozen=True)
-class Rejoined:
+class RejoinResult:
     """The result of a resync.
 
     :param ways: by subscription.
@@ -91,7 +91,7 @@ class Rejoined:
     :param replaced: rows fetched from the active gateway.
     """
 
-    ways: dict[str, Way]
+    ways: dict[str, Strategy]
     reasons: tuple[str, ...]
     kept: int
     replaced: int
@@ -99,7 +99,7 @@ class Rejoined:
 
 
 @dataclass(frozen=True)
-class _Branch:
+class _ForkedStream:
     """One change stream, with both gateways' positions at the fork.
 
     :param fork_lsn: last position of this gateway's WAL that the active one has.
@@ -121,10 +121,10 @@ def rejoin(
     fork: Fork,
     *,
     progress: Callable[[RejoinStep], None] = lambda _: None,
-    most_applied: int = MAX_APPLIED,
-    timeout_s: float = TIMEOUT_S,
+    most_applied: int = MAX_APPLIED_BYTES,
+    timeout_s: float = OPEN_TRANSACTION_TIMEOUT_S,
     stalled: Collection[str] = (),
-) -> Rejoined:
+) -> RejoinResult:
     """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
 
     When it returns, the subscriptions are enabled and stream from a position where both had the same rows; they may
@@ -163,7 +163,7 @@ class _Rejoin:
         self._timeout_s = timeout_s
         self._stalled = stalled
         self._branches = [
-            _Branch(
+            _ForkedStream(
                 name,
                 subscriptions.PUBLICATIONS_OF[name],
                 subscriptions.slot_of(name, gateways.peer_id),
@@ -175,10 +175,12 @@ class _Rejoin:
         ]
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
-        self._was_passive = self._older_here = self._older_there = False
+        self._was_passive = self._own_went_back = self._peer_went_back = False
         self._only_migrated = False  # a migration has saved this gateway's own rows, and it has written none since
-        self._remade: Sequence[_Branch] = ()  # their slots on the peer lack what it changed since the fork
-        self._with_deletions: Sequence[_Branch] = ()  # only a comparison shows which of their rows were deleted here
+        self._remade: Sequence[_ForkedStream] = ()  # their slots on the peer lack what it changed since the fork
+        self._with_deletions: Sequence[
+            _ForkedStream
+        ] = ()  # only a comparison shows which of their rows were deleted here
         self._kept = self._replaced = 0
 
     def _start(self, subscription: str, fork: Fork) -> str:
@@ -187,7 +189,7 @@ class _Rejoin:
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
         return str(fetch_one(self._own, query, fork.own_lsn))
 
-    def run(self) -> Rejoined:
+    def run(self) -> RejoinResult:
         begun = time.monotonic()
         self._drop_altered()
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
@@ -205,15 +207,15 @@ class _Rejoin:
             for branch in self._branches
             if subscriptions.lost(self._peer, branch.peer_slot) or branch.subscription in left_here
         ]
-        back = self._went_back() or _EVERYTHING in left_here
+        back = self._positions_are_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
         # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
         unwritten = subscriptions.only_followed(self._own)
-        restored = self._older_here or self._older_there or _EVERYTHING in left_here
+        restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
         if self._only_migrated:
             with_differences = []
-        if not self._older_here:  # else it lacks rows because they are newer than its data
+        if not self._own_went_back:  # else it lacks rows because they are newer than its data
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
         if back:
             self._own.execute(_MARK, ([_EVERYTHING],))
@@ -230,23 +232,23 @@ class _Rejoin:
             )
         if left_there:
             self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
-        self._was_passive = self._followed()
+        self._was_passive = self._was_only_passive()
         if not self._was_passive and not self._only_migrated:
-            self._quarantine([branch for branch in self._branches if branch not in unknown])
+            self._quarantine_own_writes([branch for branch in self._branches if branch not in unknown])
         if migrated:
             migration_state.forget_own_rows(self._own)
         self._own.execute(_MARK, ([branch.subscription for branch in remade],))
         for branch in remade:
             subscriptions.remake_slot(self._peer, branch.peer_slot)
         self._subscribe()
-        ways: dict[str, Way] = {}
+        ways: dict[str, Strategy] = {}
         for branch in self._branches:
             compare = bool(left_there) or branch in unknown + remade
-            ways[branch.subscription] = self._join(branch, branch in with_differences, compare)
+            ways[branch.subscription] = self._resync_stream(branch, branch in with_differences, compare)
         for connection in (self._peer, self._own):  # all tables that are still shared are equal now
             connection.execute("DELETE FROM hsmx_cluster.dirty_key")
         self._reset_own_slots(lost_here)
-        return Rejoined(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
+        return RejoinResult(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
 
     def _drop_altered(self) -> None:
         """Drop the subscriptions if somebody has changed one, and have its tables compared."""
@@ -254,7 +256,7 @@ class _Rejoin:
             self._own.execute(_MARK, (altered,))
             subscriptions.forget_subscriptions(self._own)
 
-    def _followed(self) -> bool:
+    def _was_only_passive(self) -> bool:
         """Return whether this gateway was passive to the end: then it has no unreplicated writes.
 
         A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
@@ -262,12 +264,12 @@ class _Rejoin:
         streams = subscriptions.streams(self._own)
         return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
 
-    def _never_followed(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
+    def _never_followed_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
         """Return the tables that were too new to be replicated at the fork.
 
         No slot contains the rows written to them before they were published.
         """
-        unsure = subscriptions.never_followed(self._own, self._peer, tables)
+        unsure = subscriptions.never_followed_tables(self._own, self._peer, tables)
         if unsure:
             self._reasons.append(
                 Sentence(
@@ -277,45 +279,51 @@ class _Rejoin:
             )
         return unsure
 
-    def _went_back(self) -> bool:
+    def _positions_are_invalid(self) -> bool:
         """Return whether positions are invalid: a gateway went back in time, or the streams have changed."""
         ids = self._gateways
-        reasons = [timelines.returned_older(self._own, branch.fork_lsn) for branch in self._branches]
+        reasons = [timelines.detect_older_former_active(self._own, branch.fork_lsn) for branch in self._branches]
         reasons += [
-            timelines.went_back(self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION)
+            timelines.detect_older_publisher(
+                self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION
+            )
             for branch in self._branches
         ]
-        reasons.append(timelines.followed_older(self._own, self._peer))
-        here = next(filter(None, reasons), "")
+        reasons.append(timelines.detect_older_follower(self._own, self._peer))
+        own_went_back = next(filter(None, reasons), "")
         positions = [(stream.origin_lsn, stream.name == SUBSCRIPTION) for stream in subscriptions.streams(self._own)]
         positions += [(branch.start_lsn, False) for branch in self._branches]
-        reasons = [timelines.went_back(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions]
-        reasons.append(timelines.followed_older(self._peer, self._own))
-        there = next(filter(None, reasons), "")
-        self._older_here = bool(here)
-        self._older_there = bool(there)
-        if here:
-            self._reasons.append(Sentence("This gateway's database went back in time: %(evidence)s", evidence=here))
-        if there:
+        reasons = [
+            timelines.detect_older_publisher(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions
+        ]
+        reasons.append(timelines.detect_older_follower(self._peer, self._own))
+        peer_went_back = next(filter(None, reasons), "")
+        self._own_went_back = bool(own_went_back)
+        self._peer_went_back = bool(peer_went_back)
+        if own_went_back:
             self._reasons.append(
-                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=there)
+                Sentence("This gateway's database went back in time: %(evidence)s", evidence=own_went_back)
+            )
+        if peer_went_back:
+            self._reasons.append(
+                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=peer_went_back)
             )
         streams = {stream.name for stream in subscriptions.streams(self._own)}
         if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
             self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
-        return bool(here or there or changed)
+        return bool(own_went_back or peer_went_back or changed)
 
-    def _reset_positions(self) -> list[_Branch]:
+    def _reset_positions(self) -> list[_ForkedStream]:
         """Drop all positions, because origins and slots can't move back. Return the branches that need new slots.
 
         The caller's marker in ``dirty_key`` persists until everything has been compared.
         """
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
-        timelines.note(self._own, self._peer)
+        timelines.record_position(self._own, self._peer)
         subscriptions.forget_subscriptions(self._own)
         return self._branches
 
-    def _quarantine(self, branches: Sequence[_Branch]) -> None:
+    def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:
         self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
         kept: Kept = keep(self._own, self._source, slots)
@@ -330,7 +338,7 @@ class _Rejoin:
                 self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
             )
 
-    def _join(self, branch: _Branch, keep_differences: bool, compare: bool) -> Way:
+    def _resync_stream(self, branch: _ForkedStream, keep_differences: bool, compare: bool) -> Strategy:
         """Resynchronise one stream and enable its subscription."""
         tables = shared_tables(self._peer, branch.publications, self._scope)
         ours = set(tables) | set(shared_tables(self._own, branch.publications))
@@ -338,7 +346,7 @@ class _Rejoin:
         if self._was_passive:  # the tables contain no local writes
             subscriptions.mark_recreated(self._own, tables.values())
         elif not self._only_migrated:
-            unsure = self._never_followed(tables.values())
+            unsure = self._never_followed_tables(tables.values())
         dirty = {
             (schema, name)
             for schema, name in self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")
@@ -348,14 +356,14 @@ class _Rejoin:
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
-        way: Way = "resume"
-        needed = bool(compare or dirty or unsure or self._lost_origin(branch))
+        strategy: Strategy = "resume"
+        needed = bool(compare or dirty or unsure or self._has_lost_origin(branch))
         stalled = branch.subscription in self._stalled
-        if needed or stalled or self._backlog(branch) > self._most_applied:
-            way = "compare" if compare else "replace"
+        if needed or stalled or self._backlog_bytes(branch) > self._most_applied:
+            strategy = "compare" if compare else "replace"
             self._stop(branch)
             try:
-                with self._snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
+                with self._enter_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
@@ -366,23 +374,23 @@ class _Rejoin:
                         ),
                     ) from None
                 # Bulk replacement is optional here: the subscription catches up transaction by transaction.
-                way = "resume"
+                strategy = "resume"
             except psycopg.DatabaseError:
                 if needed or not stalled:
                     raise
-                way = "resume"  # the worker goes on trying, and its alarm reports the cause
-        if way == "resume":
-            subscriptions.advance_origin(self._own, branch.subscription, self._position(branch))
+                strategy = "resume"  # the worker goes on trying, and its alarm reports the cause
+        if strategy == "resume":
+            subscriptions.advance_origin(self._own, branch.subscription, self._start_position(branch))
         subscriptions.record_followed(self._own, tables.values())
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
-        return way
+        return strategy
 
-    def _lost_origin(self, branch: _Branch) -> bool:
+    def _has_lost_origin(self, branch: _ForkedStream) -> bool:
         """Return whether the stream was read by a subscription that is gone, with the record of what it had applied."""
         stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
-        return not stream.enabled and stream.origin_lsn == NOWHERE and self._position(branch) != branch.start_lsn
+        return not stream.enabled and stream.origin_lsn == ZERO_LSN and self._start_position(branch) != branch.start_lsn
 
-    def _stop(self, branch: _Branch) -> None:
+    def _stop(self, branch: _ForkedStream) -> None:
         """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
         stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
         if not stream.enabled:
@@ -397,7 +405,7 @@ class _Rejoin:
             self._own.execute("SELECT pg_terminate_backend(%s)", worker)
             time.sleep(0.01)
 
-    def _position(self, branch: _Branch) -> str:
+    def _start_position(self, branch: _ForkedStream) -> str:
         """Return where the stream begins, or continues."""
         origin = next(
             stream.origin_lsn for stream in subscriptions.streams(self._own) if stream.name == branch.subscription
@@ -413,44 +421,46 @@ class _Rejoin:
             )
         )
 
-    def _backlog(self, branch: _Branch) -> int:
-        position = self._position(branch)
+    def _backlog_bytes(self, branch: _ForkedStream) -> int:
+        position = self._start_position(branch)
         return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
-    def _snapshot(self, branch: _Branch, timeout_s: float) -> Iterator[str]:
+    def _enter_snapshot(self, branch: _ForkedStream, timeout_s: float) -> Iterator[str]:
         """Put the connection to the active gateway into a snapshot; gives the position that it is at.
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
         """
         self._progress(RejoinStep(Sentence("Waiting for open transactions on the active gateway"), branch.subscription))
         with (
-            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as seen,
+            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as peer_snapshot,
             self._peer.transaction(),
         ):
-            seen.enter(self._peer)
+            peer_snapshot.enter(self._peer)
             # Rows are looked up by key, a few of a large table.
             self._peer.execute("SET LOCAL enable_hashjoin = off")
             self._peer.execute("SET LOCAL enable_mergejoin = off")
-            yield seen.position
+            yield peer_snapshot.position
 
     def _replace(
-        self, branch: _Branch, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
+        self, branch: _ForkedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        copied = subscriptions.subscribed(self._own, branch.subscription)  # a sync worker copies each new table
+        copied = subscriptions.subscribed_tables(self._own, branch.subscription)  # a sync worker copies each new table
         sent = shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
         with _origin_session(self._own, branch.subscription), owner_rights.transaction(self._own) as owners:
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
-            subscriptions.trust(self._own, (table.oid for table in counterparts(self._own, tables).values()))
+            subscriptions.grant_apply_reads(
+                self._own, (table.oid for table in describe_counterparts(self._own, tables).values())
+            )
             replacement = Replacement(owners, self._peer, tables)
             replacement.add_dirty()
             if compare:
                 replacement.add_differences()
             else:
-                for table, key in self._changed_there(branch, position, tables):
+                for table, key in self._rows_changed_on_peer(branch, position, tables):
                     replacement.add((table.schema, table.name), key, ours=False)
                 replacement.add_differences(unsure)
             replacement.fetch()
@@ -463,7 +473,7 @@ class _Rejoin:
                 self._kept += replacement.keep_differences(batch, self._source, only)
                 self._kept += self._keep_deletions(replacement, batch, branch, position, tables, unsure)
                 if self._kept > kept_before:
-                    forget_bases(self._own, batch, self._changed_there(branch, position, tables))
+                    forget_bases(self._own, batch, self._rows_changed_on_peer(branch, position, tables))
             replacement.apply()
             wait_for_flush(self._peer, position)
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
@@ -473,7 +483,7 @@ class _Rejoin:
         self,
         replacement: Replacement,
         batch: UUID,
-        branch: _Branch,
+        branch: _ForkedStream,
         position: str,
         tables: Sequence[SharedTable],
         unsure: frozenset[Name],
@@ -485,13 +495,13 @@ class _Rejoin:
         if branch not in self._remade:
             query = sql.SQL(_CREATED).format(peek(branch.peer_slot, position, branch.publications), branch.start_lsn)
             with self._read_slot(branch, query) as messages:
-                return replacement.keep_deletions(batch, self._source, names, _created(Changes(tables), messages))
+                return replacement.keep_deletions(batch, self._source, names, _created_keys(Changes(tables), messages))
         if branch.subscription == SUBSCRIPTION:
             return replacement.keep_deletions(batch, self._source, names, None)
         return 0  # each new row of a log would count as deleted
 
-    def _changed_there(
-        self, branch: _Branch, position: str, tables: Sequence[SharedTable]
+    def _rows_changed_on_peer(
+        self, branch: _ForkedStream, position: str, tables: Sequence[SharedTable]
     ) -> Iterator[tuple[SharedTable, Key | None]]:
         """Yield the rows that the active gateway has changed since the fork. Without its slot, that may be any."""
         if branch in self._remade:
@@ -506,7 +516,7 @@ class _Rejoin:
                     yield by_name[name], key
 
     @contextmanager
-    def _read_slot(self, branch: _Branch, query: sql.Composed) -> Iterator[Iterator[bytes]]:
+    def _read_slot(self, branch: _ForkedStream, query: sql.Composed) -> Iterator[Iterator[bytes]]:
         """Give the messages that a query copies from the slot on the active gateway."""
         self._wait_for_slot(branch.peer_slot)
         with self._peer.cursor() as cursor, cursor.copy(query) as copy:
@@ -526,7 +536,7 @@ class _Rejoin:
                 )
             time.sleep(0.05)
 
-    def _reset_own_slots(self, lost: Sequence[_Branch]) -> None:
+    def _reset_own_slots(self, lost: Sequence[_ForkedStream]) -> None:
         """Recreate our lost slots. All are fork slots from now on: their content is quarantined and may be skipped."""
         for branch in lost:
             self._own.execute(
@@ -536,19 +546,19 @@ class _Rejoin:
         subscriptions.make_slots(self._own, self._scope, self._gateways.peer_id)
 
 
-def _created(changes: Changes, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
+def _created_keys(changes: Changes, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
     """Yield the keys that a stream brings into being. The key of a table without one is the whole row."""
     for change in Decoder().decode_all(messages):
         if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
             continue
         key = table.key or table.columns
-        new = _values(change.relation, change.new, key)
-        old = _values(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
+        new = _named_values(change.relation, change.new, key)
+        old = _named_values(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
         if old | new != old:
             yield (table.schema, table.name), old | new
 
 
-def _values(relation: Relation, row: Row, names: Collection[str]) -> Values:
+def _named_values(relation: Relation, row: Row, names: Collection[str]) -> Values:
     """Return the named values of a row, except unchanged TOASTed ones."""
     pairs = zip(relation.columns, row, strict=True)
     return {column.name: value for column, value in pairs if column.name in names and value is not UNCHANGED}

@@ -22,7 +22,7 @@ from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .quarantine.store import Source
 from .row_resync import Replacement
 from .row_sql import Key
-from .verify import Replicas, TableComparison, VerifyResult, comparisons
+from .verify import Replicas, TableComparison, VerifyResult, plan_comparisons
 
 #: A table with more differing rows is replaced as a whole.
 MAX_DIRTY_KEYS: Final = 10_000
@@ -49,14 +49,14 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> Repair:
     own = replicas.passive
     differing = {table.table: table for table in result.tables if table.differing}
     with failures(Sentence("The data cannot be repaired")):
-        tables = {name: table for name, table in comparisons(replicas).items() if str(table.table) in differing}
+        tables = {name: table for name, table in plan_comparisons(replicas).items() if str(table.table) in differing}
         with owner_rights.transaction(own) as owners:
             replacement = Replacement(owners, replicas.active, [comparison.table for comparison in tables.values()])
             dirty: dict[Name, Collection[Key] | None] = {}
             for name, comparison in tables.items():
                 known = differing[str(comparison.table)]
                 keys = comparison.differences() if known.incomplete else known.differing
-                dirty[name] = _collect(replacement, comparison, keys)
+                dirty[name] = _collect_differences(replacement, comparison, keys)
             replacement.fetch()
             term = fetch_one(own, "SELECT term FROM hsmx_cluster.node")
             quarantined = replacement.keep_differences(uuid4(), Source(replicas.passive_id, term))
@@ -91,7 +91,7 @@ def _is_following(passive: Connection) -> bool:
     return bool(streams) and all(stream.enabled for stream in streams)
 
 
-def _collect(replacement: Replacement, comparison: TableComparison, keys: Iterable[Key]) -> set[Key] | None:
+def _collect_differences(replacement: Replacement, comparison: TableComparison, keys: Iterable[Key]) -> set[Key] | None:
     """Add keys to the replacement. Return them, or None if the whole table is to be replaced."""
     table = comparison.table
     collected: set[Key] = set()

@@ -36,16 +36,16 @@ CREATE OPERATOR CLASS hsmx_cluster.{name} DEFAULT FOR TYPE {type} USING hash
 """
 
 
-def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+def correction_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that replace unsuitable replica identities."""
     incomparable: set[str] = set()
     for table in tables:
-        whole_row_works = not left_out(connection, table)
+        whole_row_works = not columns_ruling_out_full(connection, table)
         whole = whole_row_works and (table.by_whole_row or (table.identity == "f" and _has_primary_key(table)))
         if whole:
             incomparable.update(name for column in table.every.values() for name in column.type.without_equality)
         for relation in table.relations:
-            if identity := _full(relation) if whole else _by_key(relation, table):
+            if identity := _full_identity_sql(relation) if whole else _key_identity_sql(relation, table):
                 yield sql.SQL("ALTER TABLE ONLY {} REPLICA IDENTITY {}").format(relation.identifier, identity)
                 if relation is table:
                     yield sql.SQL(_NOTE).format(table.oid)
@@ -65,7 +65,7 @@ def reset(connection: Connection) -> None:
         connection.execute(_RESET)
 
 
-def left_out(connection: Connection, table: SharedTable) -> list[str]:
+def columns_ruling_out_full(connection: Connection, table: SharedTable) -> list[str]:
     """Return the columns that rule out ``REPLICA IDENTITY FULL``."""
     # An apply worker prefers the primary key to the whole row.
     needed = {name for index in table.indexes if index.primary and index.immediate for name in index.columns}
@@ -81,11 +81,11 @@ def _has_primary_key(table: SharedTable) -> bool:
     return table.key_index is not None and table.key_index.primary
 
 
-def _full(relation: Relation) -> sql.Composable | None:
+def _full_identity_sql(relation: Relation) -> sql.Composable | None:
     return None if relation.identity == "f" else sql.SQL("FULL")
 
 
-def _by_key(relation: Relation, table: SharedTable) -> sql.Composable | None:
+def _key_identity_sql(relation: Relation, table: SharedTable) -> sql.Composable | None:
     fitting = [
         index
         for index in relation.indexes

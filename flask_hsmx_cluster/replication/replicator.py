@@ -31,14 +31,14 @@ from . import (
 )
 from .api import Comparison, DatabaseReport, FollowStatus
 from .audit import ServerAudit
-from .checks import Checking
+from .checks import CheckTask
 from .commit_control import CommitControl
 from .commit_mode import FlushControl, FollowerMonitor
 from .condition import FINDINGS
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
 from .continuity import Continuity
-from .follow import Following, Other
+from .follow import FollowTask, PeerToFollow
 from .migration.database import Migrator
 from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import bring_up_to_date, move_certificate
@@ -46,17 +46,17 @@ from .quarantine import archived_copies
 from .quarantine import store as quarantine_store
 from .quarantine.applying import Applying
 from .quarantine.view import QuarantineView
-from .requirements import not_listening
+from .requirements import check_listening
 from .scope import Scope, mirror_trigger_sql
 from .sequences import Sequences
 from .stream_monitor import StreamMonitor
-from .subscriptions import ApplyStalls, Launcher
-from .verify_task import Verifying
+from .subscriptions import ApplyStalls, LauncherWatchdog
+from .verify_task import ComparisonTask
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
 DEMOTE_TIMEOUT_S = 0.0
 #: How long a background task may take to end, s. One that waits for the peer has lost its own session by then.
-STOP_FOLLOWING_S = 1.0
+STOP_FOLLOWING_TIMEOUT_S = 1.0
 
 
 class Replicator:
@@ -68,11 +68,11 @@ class Replicator:
         self._connections = threading.local()
         self._generation = 0
         self._sequences: Sequences | None = None
-        self._promoting = threading.Lock()
+        self._promoter_lock = threading.Lock()
         self._promoter: Connection | None = None
-        self._numbered = False
-        self._numbering = threading.Lock()
-        self._given_up = False  #: writes are fenced, and no commit is still waiting
+        self._has_incarnation = False
+        self._incarnation_lock = threading.Lock()
+        self._writes_drained = False  #: writes are fenced, and no commit is still waiting
         self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
@@ -82,9 +82,9 @@ class Replicator:
         self.continuity = Continuity()
         self.commits = CommitControl(self._open)
         self.audit = ServerAudit(self._open, self._open_peer_as_follower, self.continuity)
-        self.watch = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
+        self.follower_monitor = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
         self.outgoing = StreamMonitor()
-        self.verifying = Verifying()
+        self.comparison = ComparisonTask()
         self._flush_control = FlushControl(
             self._open,
             lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
@@ -94,14 +94,14 @@ class Replicator:
             ],
             lambda: self.setup.peer_id,
         )
-        self._launcher = Launcher(lambda: self._open_peer("hsmx_cluster launcher"))
-        self.following = Following(
+        self._launcher = LauncherWatchdog(lambda: self._open_peer("hsmx_cluster launcher"))
+        self.following = FollowTask(
             lambda: self._open(FOLLOWING),
             lambda: self.setup.scope,
-            self._require_same,
+            self._require_compatible_schema,
             self._on_following,
         )
-        self.checking = Checking(lambda: self._open(FOLLOWING))
+        self.checking = CheckTask(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
         self.quarantine = QuarantineView(self.connection, lambda: self.setup)
         self.applying = Applying(self._open, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine"))
@@ -118,12 +118,12 @@ class Replicator:
         self.continuity.inspect(setup)
         self._setup = setup
         self._generation += 1
-        self._forget_promoter()
+        self._close_promoter()
         connection = self.connection()
         # A recreated node store means a new identity. The slots and positions here belong to the old one.
         former = schema.node_id(connection), schema.peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
-            self._part(connection)
+            self._remove_peer(connection)
         bring_up_to_date(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
         self.migrator.load(connection)
@@ -155,8 +155,8 @@ class Replicator:
         self._flush_control.ensure_running(restart=True)
         self.audit.wake()  # for its census of the rows that have arrived
 
-    def _forget_promoter(self) -> None:
-        with self._promoting:
+    def _close_promoter(self) -> None:
+        with self._promoter_lock:
             if self._promoter is not None:
                 self._promoter.close()
                 self._promoter = None
@@ -166,10 +166,13 @@ class Replicator:
         access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
         access.grant_shared(connection)
         if peer.certificate:
-            self._pinned = (access.pin_certificate(connection, peer.certificate), access.pin_here(peer.certificate))
-            self._reach_by(peer, peer.addresses)
+            self._pinned = (
+                access.pin_certificate(connection, peer.certificate),
+                access.pin_certificate_for_client(peer.certificate),
+            )
+            self._set_peer_addresses(peer, peer.addresses)
 
-    def _reach_by(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
+    def _set_peer_addresses(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
         self._peer_dsn, self._peer_here = (
             access.peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
         )
@@ -184,12 +187,12 @@ class Replicator:
             or self.following.under_way()
         ):
             return {"changed": []}
-        self._reach_by(peer, request.addresses)
+        self._set_peer_addresses(peer, request.addresses)
         if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
             self._flush_control.ensure_running(restart=True)
         return {"changed": changed}
 
-    def _part(self, connection: Connection) -> None:
+    def _remove_peer(self, connection: Connection) -> None:
         """Remove the former peer's subscriptions, slots and access."""
         self.commits.request(connection, False)
         self._stop_following(connection)
@@ -200,10 +203,10 @@ class Replicator:
 
     def _stop_following(self, connection: Connection) -> None:
         """End the background tasks that follow the peer. One that has just begun may have no session yet."""
-        deadline = time.monotonic() + STOP_FOLLOWING_S
+        deadline = time.monotonic() + STOP_FOLLOWING_TIMEOUT_S
         promotion.end_following(connection)
         while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
-            time.sleep(STOP_FOLLOWING_S / 50)
+            time.sleep(STOP_FOLLOWING_TIMEOUT_S / 50)
             promotion.end_following(connection)
 
     @handles(worker_api.StandBy)
@@ -228,22 +231,22 @@ class Replicator:
                 return
         self._setup = self._setup or ReplicatorConfig(request.dsn, request.node_id, None, Scope(()))
         connection = self.connection()
-        self._part(connection)
+        self._remove_peer(connection)
         self.commits.suspend()
         with failures(Sentence("The commit mode cannot be set")):
             commit_mode.set_name(connection, "")  # nobody ends waits from now on
         write_fence.disarm(connection)
-        follow.repair(connection, self._open)
+        follow.rebuild_indexes(connection, self._open)
         with connection.transaction():
             if quarantine_store.waiting(connection):
                 owner_rights.install(connection)  # the schema may still be an older version's
-                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))
+                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.refreshed(connection))
             subscriptions.unpublish(connection)
             schema.remove(connection)
-        self._forget_promoter()
+        self._close_promoter()
         self.following.abandon()
         self._sequences = None
-        self._numbered = False  # the next cluster's table knows nothing of this run
+        self._has_incarnation = False  # the next cluster's table knows nothing of this run
 
     @handles(worker_api.StartChecks)
     def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckNumber:
@@ -254,9 +257,9 @@ class Replicator:
         gateway = checks.CheckedGateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
         return {"number": self.checking.begin(gateway, self._peer_here if request.passive else "")}
 
-    def _require_same(self, connection: Connection, peer: Connection) -> None:
+    def _require_compatible_schema(self, connection: Connection, peer: Connection) -> None:
         assert self.setup.peer is not None
-        checks.require_same(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
+        checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
 
     @property
     def setup(self) -> ReplicatorConfig:
@@ -278,7 +281,7 @@ class Replicator:
     def close(self) -> None:
         """Close the present thread's connection and the promoter's."""
         self.connection().close()
-        self._forget_promoter()
+        self._close_promoter()
 
     def _open(self, name: str = "hsmx_cluster agent") -> Connection:
         return self.continuity.connect(self.setup.dsn, name)
@@ -301,7 +304,7 @@ class Replicator:
 
     @handles(failover_api.Promote)
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
-        with self._promoting:
+        with self._promoter_lock:
             connection = self._warm_connection()
             sequences = self._sequences or Sequences(connection, self.setup.scope)
             try:
@@ -311,14 +314,14 @@ class Replicator:
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
                 raise
             self._applied = {}
-            self._given_up = False
+            self._writes_drained = False
             self._read_only = []
         return {"term": request.term, "lsn": fork.lsn}
 
     @handles(failover_api.GetCommitMode)
     def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
         """Return whether commits are told to wait. A new replicator reads that from PostgreSQL's configuration."""
-        with self._promoting:  # a new connection would take processor time from the first writes
+        with self._promoter_lock:  # a new connection would take processor time from the first writes
             return {"term": request.term, "synchronous": self.commits.adopt(self._warm_connection())}
 
     def _warm_connection(self) -> Connection:
@@ -326,7 +329,7 @@ class Replicator:
 
     def _warm_up(self, sequences: Sequences) -> None:
         """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
-        with self._promoting:
+        with self._promoter_lock:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
             if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
@@ -339,7 +342,7 @@ class Replicator:
             promotion.warm_up_handover(self.connection())
             return {"renewed": True}
         self.continuity.continue_if_due(self.connection(), self.setup)
-        self._number()  # before any write, so that the peer can detect a restored server
+        self._assign_incarnation()  # before any write, so that the peer can detect a restored server
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
         return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
@@ -352,15 +355,18 @@ class Replicator:
     def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
         until = time.monotonic() + request.within_s
         self.commits.suspend()
-        self._given_up = promotion.give_up(self.connection(), request.patience_s)
+        self._writes_drained = promotion.drain_writes(self.connection(), request.patience_s)
         if self._sequences is not None and not self._sequences.all_visible:
-            self._sequences.now(self.connection()).tell(self.connection())
-        return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic(), request.bulk)}
+            self._sequences.refreshed(self.connection()).publish_positions(self.connection())
+        return {
+            "orderly": self._writes_drained,
+            "confirmed": self._wait_for_confirmation(until - time.monotonic(), request.bulk),
+        }
 
     @handles(worker_api.ConfirmWrites)
     def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.Confirmation:
         began = time.monotonic()
-        ok = self._confirmed(request.patience_s, bulk=True)
+        ok = self._wait_for_confirmation(request.patience_s, bulk=True)
         took_s = time.monotonic() - began
         return {
             "confirmed": ok,
@@ -368,17 +374,17 @@ class Replicator:
             "writable": fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"),
         }
 
-    def _confirmed(self, patience_s: float, bulk: bool) -> bool:
+    def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
         slot = subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id)
         bulk_slot = None
         if bulk and subscriptions.has_bulk(self.setup.scope):
             bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, self.setup.peer_id)
-        return promotion.confirmed(self.connection(), slot, patience_s, bulk_slot)
+        return promotion.wait_for_confirmation(self.connection(), slot, patience_s, bulk_slot)
 
     @handles(failover_api.Demote)
     def demote(self) -> None:
         self.continuity.end_wait()
-        self._demote(self.connection(), end_writes=not self._given_up)
+        self._demote(self.connection(), end_writes=not self._writes_drained)
 
     def _demote(self, connection: Connection, end_writes: bool) -> None:
         if end_writes:
@@ -389,16 +395,16 @@ class Replicator:
     @handles(failover_api.SetSynchronous)
     def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
         if request.on:  # the peer must get this run's number before any synchronous write
-            self._number()
+            self._assign_incarnation()
         self.commits.request(self.connection(), request.on)
         return {"on": request.on}
 
-    def _number(self) -> None:
+    def _assign_incarnation(self) -> None:
         """Give this run, and each server start within it, a number that is replicated to the peer."""
-        with self._numbering:
-            if not self._numbered or not timelines.numbered(self.connection()):
-                timelines.number(self.connection(), self.setup.node_id)
-                self._numbered = True
+        with self._incarnation_lock:
+            if not self._has_incarnation or not timelines.has_incarnation(self.connection()):
+                timelines.assign_incarnation(self.connection(), self.setup.node_id)
+                self._has_incarnation = True
 
     # -- periodic work -----------------------------------------------------------------------------------------
 
@@ -406,12 +412,12 @@ class Replicator:
     def maintain_active(self) -> None:
         connection = self.connection()
         setup = self.setup
-        if not promotion.settle(connection, setup.scope, setup.peer_id):
+        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             return
-        self._number()
+        self._assign_incarnation()
         if self._sequences is not None:
-            self._sequences = self._sequences.now(connection)
-            self._sequences.tell(connection)
+            self._sequences = self._sequences.refreshed(connection)
+            self._sequences.publish_positions(connection)
         connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
 
     @handles(worker_api.MaintainPassive)
@@ -423,24 +429,26 @@ class Replicator:
         if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
-            self._sequences = self._sequences.now(connection)
+            self._sequences = self._sequences.refreshed(connection)
             self._warm_up(self._sequences)
         streams = subscriptions.streams(connection)
         # A conflicting local row is never overwritten: an operator decides.
-        self._stalled = self._stalls.look(streams, boot_time_s()) and not is_conflict(checks.last_failure(connection))
+        self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_conflict(
+            checks.last_failure(connection)
+        )
         for stream in streams:
-            if stream.reported_lsn != promotion.NOWHERE:
+            if stream.reported_lsn != promotion.ZERO_LSN:
                 self._applied[stream.name] = stream.reported_lsn
         # Until this gateway follows, its slots may hold unreplicated writes that must be quarantined.
-        if self._follows(connection, streams) and not self.following.under_way():
+        if self._follows_all_streams(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
             subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
             if self._peer_here:
                 self._flush_control.ensure_running()
-                self._launcher.look(connection, streams, time.monotonic())
+                self._launcher.observe(connection, streams, time.monotonic())
         return {"streams": write(streams)}
 
-    def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
+    def _follows_all_streams(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
         """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
         enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
         needed = set(subscriptions.subscriptions(self.setup.scope))
@@ -452,16 +460,16 @@ class Replicator:
     def get_fork_point(self) -> worker_api.OwnForkPoint:
         connection = self.connection()
         setup = self.setup
-        if not promotion.settle(connection, setup.scope, setup.peer_id):
+        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             raise RequestRefused(
                 Sentence("The active gateway's database is not writable yet."),
                 Sentence("The gateway retries automatically."),
             )
-        self._number()
+        self._assign_incarnation()
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
             "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
-            (identity.system(connection),),
+            (identity.system_id(connection),),
         ).fetchone()
         assert row is not None
         term, lsn, bulk_lsn, own_lsn, peer_id, system = row
@@ -489,8 +497,8 @@ class Replicator:
         # fix that error first
         due = self._stalled and not self.following.state()["error"]
         self._stalled = False
-        stalled = self._stalls.take(boot_time_s()) if due else frozenset[str]()
-        other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
+        stalled = self._stalls.claim_due(boot_time_s()) if due else frozenset[str]()
+        other = PeerToFollow(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
         return self.following.begin(other)
 
     @handles(worker_api.StartComparison)
@@ -498,9 +506,9 @@ class Replicator:
         setup = self.setup
         self._require_peer()
         if self.migrator.running and request.mode == "scheduled":
-            return self.verifying.state()
+            return self.comparison.state()
         self.migrator.require_idle()
-        return self.verifying.begin(self._open_peer, self._open, setup.scope, setup.node_id, request.mode)
+        return self.comparison.begin(self._open_peer, self._open, setup.scope, setup.node_id, request.mode)
 
     @handles(worker_api.GetCondition)
     def get_condition(self) -> worker_api.ConditionReply:
@@ -525,7 +533,7 @@ class Replicator:
         checked = self.checking.state()
         if self.migrator.running:
             checked |= {"findings": [], "renew": False}
-        listening = not_listening(connection, self.setup.listen)
+        listening = check_listening(connection, self.setup.listen)
         condition = self.continuity.poll(connection)
         unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
         findings = (*unproven, *listening, *self.audit.findings(), *self.commits.findings())
@@ -540,11 +548,11 @@ class Replicator:
             "commit": self.commits.observation(),
             "audit": self.audit.observation(),
             "streams": write(streams),
-            "follows": self._follows(connection, streams) and not self._stalled,
+            "follows": self._follows_all_streams(connection, streams) and not self._stalled,
             "following": following,
             "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),
             "quarantined": quarantine_store.waiting(connection),
             "kept_last": quarantine_store.newest(connection),
-            "verify": self.verifying.state(),
+            "verify": self.comparison.state(),
             "checks": {**checked, "findings": [*checked["findings"], *urgent]},
         }

@@ -13,7 +13,7 @@ from ..errors import Finding, blocking_first, cause_of
 from ..sentence import Sentence
 from ..values import Address
 from . import disk_space, server_certificate, table_checks
-from .access import checked_addresses, present_access
+from .access import admitted_addresses, parse_addresses
 from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
@@ -22,7 +22,7 @@ from .worker_api import SurveyJson
 MIN_VERSION = 15
 #: The newest major version that the tests have run on.
 MAX_TESTED_VERSION = 18
-PREPARE = Sentence("Run `flask cluster database prepare` as root.")
+PREPARE_REMEDY = Sentence("Run `flask cluster database prepare` as root.")
 #: How long a link address may take to answer, s.
 PROBE_TIMEOUT_S = 1.0
 # PostgreSQL's SSLRequest. The reply is "S" if the server supports TLS.
@@ -65,12 +65,12 @@ class Setting:
     restart: bool = False
 
 
-def _exactly(value: str) -> Callable[[str], bool]:
+def _equals(value: str) -> Callable[[str], bool]:
     return lambda present: present == value
 
 
-def _between(least: int, most: int = 2**31) -> Callable[[str], bool]:
-    return lambda present: least <= int(present) <= most
+def _between(minimum: int, maximum: int = 2**31) -> Callable[[str], bool]:
+    return lambda present: minimum <= int(present) <= maximum
 
 
 _UNLIMITED = {
@@ -102,7 +102,7 @@ ROLE_SETTINGS = {
 #: TCP keepalives detect a dead peer instead.
 RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 0 < int(present) < 600_000)
 SETTINGS = (
-    Setting("wal_level", "logical", _exactly("logical"), restart=True),
+    Setting("wal_level", "logical", _equals("logical"), restart=True),
     # The longest that an apply worker sleeps after a lost connection.
     Setting("wal_retrieve_retry_interval", "100ms", _between(1, 100)),
     Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
@@ -112,7 +112,7 @@ SETTINGS = (
     Setting("max_slot_wal_keep_size", "4GB", _between(1024)),
     Setting("max_replication_slots", "20", _between(20), restart=True),
     Setting("max_active_replication_origins", "20", _between(10), restart=True),
-    Setting("idle_replication_slot_timeout", "0", _exactly("0")),
+    Setting("idle_replication_slot_timeout", "0", _equals("0")),
     Setting("max_wal_senders", "20", _between(20), restart=True),
     Setting("max_logical_replication_workers", "16", _between(16), restart=True),
     Setting("max_sync_workers_per_subscription", "4", _between(4)),
@@ -120,18 +120,18 @@ SETTINGS = (
     # the default of 64 MB, 0.18 s with this).
     Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
     Setting("max_worker_processes", "24", _between(24), restart=True),
-    Setting("event_triggers", "on", _exactly("on")),
-    Setting("ssl", "on", _exactly("on")),
+    Setting("event_triggers", "on", _equals("on")),
+    Setting("ssl", "on", _equals("on")),
 )
 
 
 def required_settings(connection: Connection) -> list[Setting]:
     """Return :data:`SETTINGS`, preceded by those that name this server's certificate."""
     files = server_certificate.locate(connection)
-    return [*(Setting(name, value, _exactly(value)) for name, value in files.settings.items()), *SETTINGS]
+    return [*(Setting(name, value, _equals(value)) for name, value in files.settings.items()), *SETTINGS]
 
 
-def listening(present: str, wanted: Sequence[Address]) -> Setting:
+def listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
     """Return ``listen_addresses`` with ``wanted`` added to ``present``."""
     entries = [entry.strip() for entry in present.split(",") if entry.strip()]
 
@@ -148,22 +148,22 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
     )
 
 
-def configured(connection: Connection) -> dict[str, tuple[str, str]]:
+def read_settings(connection: Connection) -> dict[str, tuple[str, str]]:
     """Return each required setting's effective value (in its base unit) and its value in the configuration files."""
-    names = ["listen_addresses", *server_certificate.STANDARD.settings, *(setting.name for setting in SETTINGS)]
+    names = ["listen_addresses", *server_certificate.STANDARD_FILES.settings, *(setting.name for setting in SETTINGS)]
     with failures(Sentence("PostgreSQL's settings cannot be read")):
         return {name: (value, waiting or "") for name, value, waiting in connection.execute(_CONFIGURED, (names,))}
 
 
-def state(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
+def classify_setting(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
     """Return ``good``, ``waits`` (for a restart) or ``wrong``. A setting unknown to the server is good."""
     value, waiting = present.get(setting.name, ("", ""))
-    if setting.name not in present or _fits(setting, value):
+    if setting.name not in present or _is_acceptable(setting, value):
         return "good"
-    return "waits" if setting.restart and (waiting == setting.value or _fits(setting, waiting)) else "wrong"
+    return "waits" if setting.restart and (waiting == setting.value or _is_acceptable(setting, waiting)) else "wrong"
 
 
-def _fits(setting: Setting, value: str) -> bool:
+def _is_acceptable(setting: Setting, value: str) -> bool:
     try:
         return setting.fits(value)
     except ValueError:
@@ -190,8 +190,15 @@ def check(
     findings = list(check_server(connection))
     if findings:
         return findings
-    for look in (check_settings, durability, untested_version, _encoding, _roles, _access):
-        findings += look(connection)
+    for run_check in (
+        check_settings,
+        check_durability,
+        check_tested_version,
+        _check_encoding,
+        _check_roles,
+        _check_access,
+    ):
+        findings += run_check(connection)
     for address in listen:
         findings += _probe_tls(address, int(fetch_one(connection, "SHOW port")))
     findings += table_checks.check_tables(connection, tables, declared)
@@ -232,13 +239,13 @@ def check_server(connection: Connection) -> Iterator[Finding]:
 
 def check_settings(connection: Connection) -> Iterator[Finding]:
     """Yield the required settings that are not in force."""
-    present = configured(connection)
+    present = read_settings(connection)
     waiting = []
     for setting in required_settings(connection):
-        found = state(setting, present)
-        if found == "waits":
+        setting_state = classify_setting(setting, present)
+        if setting_state == "waits":
             waiting.append(setting.name)
-        elif found == "wrong":
+        elif setting_state == "wrong":
             yield Finding(
                 "database_setting",
                 Sentence(
@@ -246,7 +253,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
                     name=setting.name,
                     present=repr(present.get(setting.name, ("unknown", ""))[0]),
                 ),
-                Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE),
+                Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE_REMEDY),
             )
     if waiting:
         yield Finding(
@@ -256,7 +263,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def durability(connection: Connection) -> Iterator[Finding]:
+def check_durability(connection: Connection) -> Iterator[Finding]:
     """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
         if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
@@ -272,7 +279,7 @@ def durability(connection: Connection) -> Iterator[Finding]:
             )
 
 
-def untested_version(connection: Connection) -> Iterator[Finding]:
+def check_tested_version(connection: Connection) -> Iterator[Finding]:
     """Yield a warning if the server is newer than those that the cluster was tested with."""
     major = connection.info.server_version // 10000
     if major > MAX_TESTED_VERSION:
@@ -289,7 +296,7 @@ def untested_version(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def _encoding(connection: Connection) -> Iterator[Finding]:
+def _check_encoding(connection: Connection) -> Iterator[Finding]:
     if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
         yield Finding(
             "database_encoding",
@@ -304,7 +311,7 @@ def _encoding(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def _roles(connection: Connection) -> Iterator[Finding]:
+def _check_roles(connection: Connection) -> Iterator[Finding]:
     with failures(Sentence("PostgreSQL's roles cannot be read")):
         roles = {
             name: rights
@@ -316,18 +323,22 @@ def _roles(connection: Connection) -> Iterator[Finding]:
         }
     if not roles.get(AGENT_ROLE, [False])[0]:
         yield Finding(
-            "database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE), PREPARE
+            "database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE), PREPARE_REMEDY
         )
     for role, rights in ((PEER_ROLE, [False, True, True, False]), (APPLY_ROLE, [False, False, True, False])):
         if role not in roles:
-            yield Finding("database_role", Sentence("There is no role %(role)s.", role=role), PREPARE)
+            yield Finding("database_role", Sentence("There is no role %(role)s.", role=role), PREPARE_REMEDY)
         elif roles[role] != rights:
             yield Finding(
-                "database_role", Sentence("The role %(role)s has too many or too few privileges.", role=role), PREPARE
+                "database_role",
+                Sentence("The role %(role)s has too many or too few privileges.", role=role),
+                PREPARE_REMEDY,
             )
     for role, name in missing_role_settings(connection):
         yield Finding(
-            "database_role", Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name), PREPARE
+            "database_role",
+            Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name),
+            PREPARE_REMEDY,
         )
 
 
@@ -351,10 +362,10 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
     ]
 
 
-def _access(connection: Connection) -> Iterator[Finding]:
-    if present_access(connection) is None:
+def _check_access(connection: Connection) -> Iterator[Finding]:
+    if admitted_addresses(connection) is None:
         yield Finding(
-            "database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."), PREPARE
+            "database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."), PREPARE_REMEDY
         )
     with failures(Sentence("pg_hba.conf cannot be checked")):
         for number, error, address, method in connection.execute(
@@ -390,16 +401,16 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
         yield Finding(
             "database_not_listening",
             Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address, why=cause_of(error)),
-            _listen_on(address),
+            _listen_remedy(address),
         )
         return
     if answer != b"S":
         yield Finding(
-            "database_tls", Sentence("PostgreSQL does not offer TLS on %(address)s.", address=address), PREPARE
+            "database_tls", Sentence("PostgreSQL does not offer TLS on %(address)s.", address=address), PREPARE_REMEDY
         )
 
 
-def _listen_on(address: Address) -> str:
+def _listen_remedy(address: Address) -> str:
     return Sentence(
         "Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.", address=address
     )
@@ -412,7 +423,7 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> Surve
     """
     if findings := list(check_server(connection)):
         return {
-            **_identity(connection),
+            **_read_identity(connection),
             "tables": {},
             "shared_bytes": 0,
             "free_bytes": None,
@@ -422,13 +433,13 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> Surve
         layouts = table_checks.declared_layouts(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
-            for name, declared in table_checks.expanded(connection, scope).digests().items()
+            for name, declared in table_checks.expand_patterns(connection, scope).digests().items()
         }
         size = table_checks.shared_bytes(connection, table_checks.present_scope(connection, scope))
         free = disk_space.free_bytes(fetch_one(connection, "SHOW data_directory"))
-    findings = check(connection, scope.shared_names(), checked_addresses(listen), scope)
+    findings = check(connection, scope.shared_names(), parse_addresses(listen), scope)
     return {
-        **_identity(connection),
+        **_read_identity(connection),
         "tables": tables,
         "shared_bytes": size,
         "free_bytes": free,
@@ -442,7 +453,7 @@ class _ServerIdentity(TypedDict):
     system: str
 
 
-def _identity(connection: Connection) -> _ServerIdentity:
+def _read_identity(connection: Connection) -> _ServerIdentity:
     with failures(Sentence("PostgreSQL's version cannot be read")):
         system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
         return {
@@ -452,23 +463,25 @@ def _identity(connection: Connection) -> _ServerIdentity:
         }
 
 
-def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
+def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each local link address on which PostgreSQL does not listen. It only binds at start-up."""
     port = connection.info.port
-    for address in checked_addresses([host for host in addresses if _is_unbound(host, port) and _refuses(host, port)]):
+    for address in parse_addresses(
+        [host for host in addresses if _is_unbound(host, port) and _refuses_connections(host, port)]
+    ):
         with failures(Sentence("PostgreSQL's settings cannot be read")):
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
-        setting = listening(waiting or present, [address])
-        found = state(setting, {setting.name: (present, waiting or "")})
+        setting = listen_setting(waiting or present, [address])
+        setting_state = classify_setting(setting, {setting.name: (present, waiting or "")})
         yield Finding(
             "database_not_listening",
             Sentence(
                 "PostgreSQL does not listen on %(address)s, so the other gateway cannot replicate over "
                 "that link: %(why)s.",
                 address=address,
-                why=_NOT_LISTENING[found],
+                why=_NOT_LISTENING[setting_state],
             ),
-            _listen_on(address) if found == "wrong" else _RESTART,
+            _listen_remedy(address) if setting_state == "wrong" else _RESTART,
         )
 
 
@@ -485,7 +498,7 @@ def _is_unbound(address: str, port: int) -> bool:
     return True
 
 
-def _refuses(address: str, port: int) -> bool:
+def _refuses_connections(address: str, port: int) -> bool:
     """Return whether a connection is refused. An unbound port may still be forwarded to a container."""
     try:
         socket.create_connection((address, port), _MAX_CONNECT_S).close()

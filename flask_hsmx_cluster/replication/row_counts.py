@@ -44,7 +44,7 @@ def populated(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
     """Return the quoted names whose table has a row. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
     has_rows = {name: has_pages for _, name, has_pages in tables}
-    for role, oids in owner_rights.readers(connection, (oid for oid, *_ in tables)).items():
+    for role, oids in owner_rights.group_by_reader(connection, (oid for oid, *_ in tables)).items():
         readable = [name for oid, name, _ in tables if oid in oids]
         tests = (sql.SQL("(SELECT 1 FROM {} LIMIT 1)").format(sql.SQL(name)) for name in readable)
         query = sql.SQL("SELECT {}").format(owner_rights.read_numbers(connection, role, tests))

@@ -17,18 +17,18 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from . import copy_in
-from .catalog import Name, SharedTable, counterparts
+from .catalog import Name, SharedTable, describe_counterparts
 from .connections import Connection
 from .owner_rights import Owner, Owners
 from .quarantine.filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON
 from .quarantine.store import Source, Values
-from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, text, unchecked
-from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
+from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, suspend_checks, text
+from .verify import CHUNK_ROWS, Range, differing_keys, digest, next_chunk, row_digests
 
 #: Keys that are held in memory before they are written to a temporary table.
-MAX_HELD: Final = 50_000
+MAX_BUFFERED_KEYS: Final = 50_000
 #: Rows that are fetched at once from the peer.
-FETCH: Final = 10_000
+FETCH_ROWS: Final = 10_000
 
 #: Avoided to force index lookups: the planner misjudges joins of a new temporary table with a large one.
 _SCANNING_JOINS: Final = ("hashjoin", "mergejoin")
@@ -145,12 +145,12 @@ class Replacement:
         self._own = owners.connection
         self._peer = peer
         self._own.execute("SET LOCAL session_replication_role = replica")
-        ours = counterparts(self._own, tables)
+        ours = describe_counterparts(self._own, tables)
         self._tables: dict[Name, _Table] = {}
         for number, shared in enumerate(tables):
-            here = ours[shared.schema, shared.name]
-            self._tables[shared.schema, shared.name] = _Table(number, shared, here, owners.of(here.oid))
-        self._held: dict[Name, set[tuple[bool, Key]]] = {}
+            local_table = ours[shared.schema, shared.name]
+            self._tables[shared.schema, shared.name] = _Table(number, shared, local_table, owners.of(local_table.oid))
+        self._buffered_keys: dict[Name, set[tuple[bool, Key]]] = {}
         self._count = 0
         self._raw: set[Name] = set()
         self.rows = 0
@@ -164,11 +164,11 @@ class Replacement:
         if key is None or not table.shared.key:
             table.whole = True
             return
-        held = self._held.setdefault(name, set())
-        before = len(held)
-        held.add((ours, key))
-        self._count += len(held) - before
-        if self._count >= MAX_HELD:
+        buffered = self._buffered_keys.setdefault(name, set())
+        before = len(buffered)
+        buffered.add((ours, key))
+        self._count += len(buffered) - before
+        if self._count >= MAX_BUFFERED_KEYS:
             self._flush()
 
     def add_dirty(self) -> None:
@@ -179,8 +179,8 @@ class Replacement:
                 continue
             if whole:
                 self.add((schema, name), None, ours=True)
-            found = self._own.execute(_DIRTY, (list(table.shared.key), schema, name)).fetchall()
-            for (key,) in found:
+            dirty_rows = self._own.execute(_DIRTY, (list(table.shared.key), schema, name)).fetchall()
+            for (key,) in dirty_rows:
                 self.add((schema, name), None if None in key else tuple(key), ours=True)
 
     def add_differences(self, only: Collection[Name] | None = None) -> None:
@@ -199,10 +199,10 @@ class Replacement:
                 continue
             after: Key | None = None
             while True:
-                part, there = next_chunk(self._peer, shared, after, CHUNK)
-                if digest(self._own, mirror, part) != there:
-                    here = row_digests(self._own, mirror, part)
-                    for key in differing(here, row_digests(self._peer, shared, part)):
+                part, peer_digest = next_chunk(self._peer, shared, after, CHUNK_ROWS)
+                if digest(self._own, mirror, part) != peer_digest:
+                    own_digests = row_digests(self._own, mirror, part)
+                    for key in differing_keys(own_digests, row_digests(self._peer, shared, part)):
                         self.add(name, key, ours=True)
                 after = part.upto
                 if after is None:
@@ -211,7 +211,7 @@ class Replacement:
     def fetch(self) -> None:
         """Get the new rows of all keys noted."""
         self._flush()
-        for name, table in self._touched():
+        for name, table in self._touched_tables():
             self._create(table, "new", table.ours.source)
             if table.whole:
                 self._copy(table.theirs.source, table, known=True)
@@ -251,7 +251,7 @@ class Replacement:
         and the change will be shown as a conflict.
         """
         with self._planning_without(_LOOPING_JOINS):
-            for _, table in self._touched():
+            for _, table in self._touched_tables():
                 if table.shared.key and not table.whole:
                     self._keep_bases(table)
 
@@ -302,7 +302,7 @@ class Replacement:
         :param only: of these tables; None: of all.
         """
         kept = 0
-        for name, table in self._touched():
+        for name, table in self._touched_tables():
             if only is not None and name not in only:
                 continue
             rows = table.ours
@@ -343,7 +343,7 @@ class Replacement:
                 copy.write_row((*name, Jsonb(key)))
         self._own.execute("ANALYZE pg_temp.hsmx_created")
         kept = 0
-        for table in (table for name, table in self._touched() if name in only):
+        for table in (table for name, table in self._touched_tables() if name in only):
             same, nth = table.pairing()
             changes = table.select(
                 "SELECT text 'delete', {row_key}, NULL::jsonb, {base}::jsonb "
@@ -385,8 +385,8 @@ class Replacement:
         have moved from row to row. The others are updated where they are, which touches the fewest pages.
         """
         with self._planning_without(_SCANNING_JOINS):
-            for _, table in self._touched():
-                with unchecked(self._own, table.shared, table.here):
+            for _, table in self._touched_tables():
+                with suspend_checks(self._own, table.shared, table.here):
                     self._apply(table)
         for name in self._tables:
             self._own.execute(_FORGET_DIRTY, name)
@@ -436,19 +436,19 @@ class Replacement:
                 o_local=listed(rows.fields("o", local)),
             )
 
-    def _touched(self) -> list[tuple[Name, _Table]]:
+    def _touched_tables(self) -> list[tuple[Name, _Table]]:
         return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
 
     def _flush(self) -> None:
         """Write the keys that are held to temporary tables."""
-        for name, held in self._held.items():
+        for name, buffered in self._buffered_keys.items():
             table = self._tables[name]
             if name not in self._raw:
                 self._raw.add(name)
                 self._create(table, "raw", table.statement("SELECT {key}, true AS ours FROM {source} AS o"))
             columns = [*table.ours.aliases(table.shared.key), "ours"]
-            copy_in.load(table.owner, table.temporary("raw"), columns, ((*key, ours) for ours, key in held))
-        self._held.clear()
+            copy_in.load(table.owner, table.temporary("raw"), columns, ((*key, ours) for ours, key in buffered))
+        self._buffered_keys.clear()
         self._count = 0
 
     def _fetch_keys(self, table: _Table, *, known: bool) -> int:
@@ -463,7 +463,7 @@ class Replacement:
             "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
             "AS k GROUP BY part",
             ["text"] * len(table.shared.key),
-            size=sql.Literal(FETCH),
+            size=sql.Literal(FETCH_ROWS),
             known=sql.Literal(known),
             arrays=listed(sql.SQL("array_agg({})::text").format(text(column)) for column in rows.key("k")),
         )
@@ -483,7 +483,7 @@ class Replacement:
     def _copy(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
         """Copy rows of the peer to the table's new rows, or if not ``known`` to the table itself; return how many."""
         columns = table.shared.columns
-        with self._peer.cursor() as there, there.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
+        with self._peer.cursor() as peer_cursor, peer_cursor.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
             if known:
                 return copy_in.load(table.owner, table.temporary("new"), table.ours.aliases(columns), source)
             return copy_in.load(table.owner, table.here.identifier, columns, source)

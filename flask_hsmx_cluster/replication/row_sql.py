@@ -134,29 +134,29 @@ def json_object(columns: Sequence[str], values: Fields) -> sql.Composed:
     return sql.SQL("jsonb_object({}::text[], ARRAY[{}]::text[])").format(list(columns), listed(map(text, values)))
 
 
-def checked_once(there: SharedTable, here: SharedTable) -> list[int]:
+def relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
     """Return the local relations whose CHECK constraints may reject rows that the peer holds under the same ones.
 
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
     """
-    passed = {check for relation in there.relations for check in relation.checks}
+    passed = {check for relation in peer_table.relations for check in relation.checks}
     return [
         relation.oid
-        for relation in here.relations
+        for relation in own_table.relations
         if not all(relation.checks.values()) and passed >= set(relation.checks)
     ]
 
 
 @contextmanager
-def unchecked(own: Connection, there: SharedTable, here: SharedTable) -> Iterator[None]:
-    """Suspend the constraints of :func:`checked_once` while storing the peer's rows. Invisible to other sessions."""
-    relations = checked_once(there, here)
+def suspend_checks(own: Connection, peer_table: SharedTable, own_table: SharedTable) -> Iterator[None]:
+    """Suspend the constraints of :func:`relations_with_risky_checks` while storing the peer's rows. Invisible to other sessions."""
+    relations = relations_with_risky_checks(peer_table, own_table)
     if not relations:
         yield
         return
     with own.transaction():
         # No command suspends a CHECK, and one that was dropped could not be made valid again.
-        own.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(here.only))
+        own.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(own_table.only))
         own.execute("UPDATE pg_class SET relchecks = 0 WHERE oid = ANY(%s::oid[])", (relations,))
         yield
         own.execute(

@@ -131,7 +131,7 @@ CREATE UNLOGGED SEQUENCE hsmx_cluster.brake_until_cs MINVALUE 0;
 
 #: The server's start time. A lease must end with the server: unlogged data survives a clean restart, while boot time
 #: may start again from 0.
-SERVER = """(pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time())
+SERVER_RUN_SQL = """(pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time())
         OPERATOR(pg_catalog.*) 1000000::pg_catalog.float8)::pg_catalog.int8"""
 _UNTIL_CS = "pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_until_cs'::pg_catalog.regclass)"
 # These expressions run on every write, so they are inlined. All names are qualified, because a SET search_path costs 5
@@ -140,7 +140,7 @@ _GRANTED = f"""{_UNTIL_CS} OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _UNHINDERED = """pg_catalog.pg_sequence_last_value('hsmx_cluster.unhindered'::pg_catalog.regclass)
         OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _SAME_SERVER = f"""pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_server'::pg_catalog.regclass)
-        OPERATOR(pg_catalog.=) {SERVER}"""
+        OPERATOR(pg_catalog.=) {SERVER_RUN_SQL}"""
 # Boot time in 1/100 s: a wall-clock step must not extend a lease (hard case ``database_lease``). Reading it costs a
 # commit about 20 us.
 _BOOT_CS = """pg_catalog.replace(pg_catalog.split_part(pg_catalog.pg_read_file('/proc/uptime', 0, 32), ' ', 1), '.', '')

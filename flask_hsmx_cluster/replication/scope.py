@@ -97,15 +97,15 @@ class TableScope:
     def __post_init__(self) -> None:
         self._check_names()
         if self.kind not in get_args(Kind):
-            raise self.wrong("kind", f"{self.kind!r:.40} is not one of shared, bulk and local.")
+            raise self.declaration_error("kind", f"{self.kind!r:.40} is not one of shared, bulk and local.")
         for name in ("rows", "why"):
             text = getattr(self, name)
             if not isinstance(text, str) or len(text) > MAX_TEXT or not text.isprintable():
-                raise self.wrong(name, f"must be one line of at most {MAX_TEXT} characters.")
+                raise self.declaration_error(name, f"must be one line of at most {MAX_TEXT} characters.")
         if self.kind == "local" and (self.rows or self.columns or self.mirrored):
-            raise self.wrong("kind", "a local table has no shared rows, columns or mirrored pairs.")
+            raise self.declaration_error("kind", "a local table has no shared rows, columns or mirrored pairs.")
         if self.kind == "bulk" and self.rows:
-            raise self.wrong(
+            raise self.declaration_error(
                 "rows", "a bulk table cannot have a row condition.", "Share all its rows, or do not declare it bulk."
             )
         self._check_rows()
@@ -127,7 +127,9 @@ class TableScope:
         """Return a row of one gateway, by column, as the peer stores it."""
         return {self.swapped(column): value for column, value in row.items()}
 
-    def wrong(self, field: str, problem: str, remedy: str = "Correct the declaration of this table.") -> ConfigError:
+    def declaration_error(
+        self, field: str, problem: str, remedy: str = "Correct the declaration of this table."
+    ) -> ConfigError:
         """Return the error for a field of this table's declaration."""
         return ConfigError(f"Table {self.schema!s:.70}.{self.table!s:.70}, {field}: {problem}", remedy)
 
@@ -135,15 +137,15 @@ class TableScope:
         check_name(self.schema, "schema")
         check_name(self.table, "table")
         if self.schema.startswith("pg_") or self.schema in ("information_schema", "hsmx_cluster"):
-            raise self.wrong(
+            raise self.declaration_error(
                 "schema", "this schema belongs to PostgreSQL or to the cluster.", "Leave its tables out of the models."
             )
         for field in ("columns", "key", "sequences", "mirrored", "local", "label"):
             if not isinstance(getattr(self, field), tuple) or len(getattr(self, field)) > MAX_COLUMNS:
-                raise self.wrong(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
+                raise self.declaration_error(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
         for pair in self.mirrored:
             if not isinstance(pair, tuple) or len(pair) != 2:
-                raise self.wrong("mirrored", "must be a tuple of pairs of columns.")
+                raise self.declaration_error("mirrored", "must be a tuple of pairs of columns.")
         named = {
             "columns": self.columns,
             "key": self.key,
@@ -155,7 +157,7 @@ class TableScope:
             for name in names:
                 check_name(name, f"{self.name}, {field}")
             if len(set(names)) < len(names):
-                raise self.wrong(field, "names a column twice.")
+                raise self.declaration_error(field, "names a column twice.")
         for name in self.sequences:
             for part in name.split(".", 1) if isinstance(name, str) else (name,):
                 check_name(part, f"{self.name}, sequences")
@@ -164,16 +166,16 @@ class TableScope:
         try:
             columns = condition_columns(self.rows) if self.rows else ()
         except ValueError as error:
-            raise self.wrong(
+            raise self.declaration_error(
                 "rows",
                 f"{error} in {self.rows!r:.80}.",
                 "Use columns, literals, comparisons, IN, IS NULL, AND, OR, NOT and parentheses.",
             ) from None
         if self.rows and not columns:
-            raise self.wrong("rows", "the condition names no column.")
+            raise self.declaration_error("rows", "the condition names no column.")
         for column in columns:
             if column not in self.key:
-                raise self.wrong(
+                raise self.declaration_error(
                     "rows",
                     f"the column {column!r} is not in the table's key, so that no UPDATE could be published "
                     f"({self.why or 'rows: ' + self.rows}).",
@@ -185,10 +187,14 @@ class TableScope:
         for field, names in (("key", self.key), ("mirrored", pairs)):
             for name in names:
                 if self.columns and name not in self.columns:
-                    raise self.wrong(field, f"the column {name!r} is not replicated.", "Do not declare it local.")
+                    raise self.declaration_error(
+                        field, f"the column {name!r} is not replicated.", "Do not declare it local."
+                    )
         for name in pairs:
             if name in self.key:
-                raise self.wrong("mirrored", f"the column {name!r} is in the table's key.", "Give it another key.")
+                raise self.declaration_error(
+                    "mirrored", f"the column {name!r} is in the table's key.", "Give it another key."
+                )
 
 
 @dataclass(frozen=True)
@@ -225,7 +231,9 @@ class Scope:
 
     def find(self, schema: str, table: str) -> TableScope | None:
         """Return the scope of a table, or None if nothing is known of it."""
-        return next((found for found in self.tables if (found.schema, found.table) == (schema, table)), None)
+        return next(
+            (candidate for candidate in self.tables if (candidate.schema, candidate.table) == (schema, table)), None
+        )
 
     def digests(self) -> dict[str, str]:
         """Return the digest of each shared table's and each pattern's declaration, by name. ``why`` is ignored."""
@@ -295,7 +303,7 @@ def condition_columns(condition: str) -> tuple[str, ...]:
     columns: dict[str, None] = {}
     depth = 0
     before = ""
-    for kind, text in _tokens(condition):
+    for kind, text in _tokenize(condition):
         if text == "(":
             if before in ("name", "quoted"):
                 raise ValueError("a function")
@@ -312,23 +320,23 @@ def condition_columns(condition: str) -> tuple[str, ...]:
     return tuple(columns)
 
 
-def _tokens(condition: str) -> Iterator[tuple[str, str]]:
+def _tokenize(condition: str) -> Iterator[tuple[str, str]]:
     """Yield kind and text of each token. Two values in a row are refused: ``E'...'`` and ``date '...'`` among them."""
     condition = condition.rstrip()
     start = 0
     before = ""
     while start < len(condition):
-        found = _TOKEN.match(condition, start)
-        if found is None:
+        match = _TOKEN.match(condition, start)
+        if match is None:
             raise ValueError(f"{condition[start : start + 20].strip()!r}")
-        kind = str(found.lastgroup)
-        text = found[str(found.lastgroup)]
+        kind = str(match.lastgroup)
+        text = match[str(match.lastgroup)]
         if kind == "name" and text.lower() in _WORDS:
             kind = "word"
         if kind in ("name", "quoted", "literal") and before in ("name", "quoted", "literal"):
             raise ValueError(f"{text!r} where an operator was expected")
         yield kind, text
-        start = found.end()
+        start = match.end()
         before = kind
 
 
@@ -338,14 +346,14 @@ def mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
     They need the schema ``hsmx_cluster``, and a role that owns the tables. The functions run in the apply worker with
     the subscription's rights: they touch nothing but the row, and no name in them is looked up along a search path.
     """
-    return tuple(statement for table in scope.shared() if table.mirrored for statement in _mirror(table))
+    return tuple(statement for table in scope.shared() if table.mirrored for statement in _mirror_statements(table))
 
 
-def _mirror(table: TableScope) -> Iterator[str]:
-    target = f"{_quoted(table.schema)}.{_quoted(table.table)}"
-    function = f"hsmx_cluster.{_quoted('mirror_' + hashlib.sha256(table.name.encode()).hexdigest()[:16])}"
-    columns = [_quoted(column) for pair in table.mirrored for column in pair]
-    values = [_quoted(table.swapped(column)) for pair in table.mirrored for column in pair]
+def _mirror_statements(table: TableScope) -> Iterator[str]:
+    target = f"{_quote_identifier(table.schema)}.{_quote_identifier(table.table)}"
+    function = f"hsmx_cluster.{_quote_identifier('mirror_' + hashlib.sha256(table.name.encode()).hexdigest()[:16])}"
+    columns = [_quote_identifier(column) for pair in table.mirrored for column in pair]
+    values = [_quote_identifier(table.swapped(column)) for pair in table.mirrored for column in pair]
     swap = f"SELECT {', '.join('NEW.' + name for name in values)} INTO {', '.join('NEW.' + name for name in columns)}"
     body = f"BEGIN {swap}; RETURN NEW; END".replace("'", "''")
     yield (
@@ -362,5 +370,5 @@ def _mirror(table: TableScope) -> Iterator[str]:
     yield f"SELECT hsmx_cluster.create_row_trigger({arguments}, true)"
 
 
-def _quoted(name: str) -> str:
+def _quote_identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'

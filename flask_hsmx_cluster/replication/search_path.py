@@ -18,7 +18,7 @@ from .names import APPLY_ROLE, SCHEMA
 from .row_sql import identifiers
 
 #: True for a schema ``n`` of the host's.
-OF_HOST: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
+IS_HOST_SCHEMA: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
 
 _CONFIGURED: Final = """
 SELECT coalesce(
@@ -33,7 +33,7 @@ _ENTRY: Final = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
 _NAMESAKES: Final = f"""
 SELECT c.relname::text, n.nspname::text, pg_get_userbyid(c.relowner)::text
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {OF_HOST} ORDER BY 1, 2
+WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {IS_HOST_SCHEMA} ORDER BY 1, 2
 """
 #: Objects evaluated when a row is stored: constraints, defaults, indexes, domain constraints and their dependencies.
 #: Defaults only count for columns that the peer does not send.
@@ -57,7 +57,7 @@ _UNPINNED: Final = f"""{_REACHED}
 SELECT DISTINCT ON (p.oid) p.oid::regprocedure::text, r.relid
 FROM reached r JOIN pg_proc p ON (r.classid, r.objid) = ('pg_proc'::regclass, p.oid)
 JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace
-WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {OF_HOST}
+WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {IS_HOST_SCHEMA}
     AND NOT EXISTS (SELECT FROM unnest(p.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
 ORDER BY p.oid, r.relid
 """
@@ -67,7 +67,7 @@ _DENIED: Final = rf"""{_REACHED},
 source (oid, name, text) AS MATERIALIZED (
     SELECT p.oid, lower(proname), CASE WHEN l.lanname IN ('c', 'internal') THEN ''
         ELSE lower(coalesce(pg_get_function_sqlbody(p.oid), prosrc)) END
-    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE {OF_HOST}),
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE {IS_HOST_SCHEMA}),
 called (oid, text, owner) AS (
     SELECT source.oid, text, relowner FROM reached JOIN source ON (classid, objid) = ('pg_proc'::regclass, source.oid)
     JOIN pg_class c ON c.oid = relid
@@ -77,11 +77,11 @@ SELECT 'EXECUTE ON ROUTINE ' || oid::regprocedure FROM called
 WHERE has_function_privilege(owner, oid, 'EXECUTE') AND NOT has_function_privilege(%(role)s, oid, 'EXECUTE')
 UNION
 SELECT 'SELECT ON ' || c.oid::regclass FROM called, pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {OF_HOST} AND hsmx_cluster.mentions(text, c.relname)
+WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {IS_HOST_SCHEMA} AND hsmx_cluster.mentions(text, c.relname)
     AND has_table_privilege(owner, c.oid, 'SELECT') AND NOT has_table_privilege(%(role)s, c.oid, 'SELECT')
 UNION
 SELECT 'USAGE ON SCHEMA ' || n.oid::regnamespace FROM pg_namespace n
-WHERE {OF_HOST} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
+WHERE {IS_HOST_SCHEMA} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
 """
 _INDEXES: Final = b"""
 SELECT c.oid::regclass::text FROM pg_depend JOIN pg_class c ON (classid, objid) = ('pg_class'::regclass, c.oid)
@@ -93,25 +93,25 @@ WHERE setting ~ '^search_path=.*, hsmx_cluster$'
 """
 
 
-def namesakes(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
+def find_tables_named(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
     """Return for each name the schemas that have such a table, with its owner."""
-    found: dict[str, dict[str, str]] = {}
+    owners_by_name: dict[str, dict[str, str]] = {}
     for name, schema, owner in connection.execute(_NAMESAKES.encode(), (list(tables),)):
-        found.setdefault(name, {})[schema] = owner
-    return found
+        owners_by_name.setdefault(name, {})[schema] = owner
+    return owners_by_name
 
 
 def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     """Resolve table names. A table that is not in ``public`` is looked up in its owner's search path."""
-    found = namesakes(connection, (name for schema, name in tables if schema == "public"))
+    candidates = find_tables_named(connection, (name for schema, name in tables if schema == "public"))
     # The app may set its path per connection, which the catalog does not show.
-    public_is_unused = not any("public" in owners for owners in found.values())
+    public_is_unused = not any("public" in owners for owners in candidates.values())
     places = {table: table for table in tables}
     paths: dict[str, list[str]] = {}
-    for name, owners in found.items():
+    for name, owners in candidates.items():
         if "public" in owners:
             continue
-        paths |= {owner: _configured(connection, owner) for owner in owners.values() if owner not in paths}
+        paths |= {owner: _role_search_path(connection, owner) for owner in owners.values() if owner not in paths}
         free = [schema for schema in owners if (schema, name) not in places]
         on_path = [(paths[owners[schema]].index(schema), schema) for schema in free if schema in paths[owners[schema]]]
         if on_path or (public_is_unused and len(free) == 1):
@@ -125,16 +125,16 @@ def of_table(connection: Connection, oid: int) -> list[str]:
     schemas = [
         name
         for (name,) in connection.execute(
-            f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
+            f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {IS_HOST_SCHEMA} "
             "ORDER BY n.oid <> c.relnamespace, 1".encode(),
             (oid,),
         )
     ]
-    path = [name for name in _configured(connection, owner) if name in schemas]
+    path = [name for name in _role_search_path(connection, owner) if name in schemas]
     return list(dict.fromkeys([*path, *schemas] if schemas[0] in path else [schemas[0], *path, *schemas]))
 
 
-def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+def pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that let an apply worker run the functions of these tables."""
     given = {
         "tables": [table.oid for table in tables],
@@ -170,7 +170,7 @@ def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]
     ]
 
 
-def _configured(connection: Connection, role: str) -> list[str]:
+def _role_search_path(connection: Connection, role: str) -> list[str]:
     """Return the search path with which a role's sessions begin."""
     entries = _ENTRY.findall(fetch_one(connection, _CONFIGURED, role))
     names = (quoted.replace('""', '"') or plain.lower() for quoted, plain in entries)

@@ -26,9 +26,9 @@ from .row_sql import listed
 from .scope import Scope
 
 #: Numbers skipped, so that those of lost or quarantined rows are not reused.
-MARGIN: Final = 1000
+SAFETY_MARGIN: Final = 1000
 #: Numbers skipped if another session has locked a table.
-LEAP: Final = 100_000
+LOCKED_TABLE_MARGIN: Final = 100_000
 #: At most one in this many remaining numbers is skipped: if the rows show the last number, and if they do not.
 _ONE_IN_VISIBLE = 1000
 _ONE_IN_HIDDEN = 50
@@ -117,8 +117,8 @@ class Numbering:
     @property
     def slack(self) -> int:
         """By how much the position that the peer knows may lag. The margin covers it."""
-        plenty = (self.most - self.least) // abs(self.step) >= MARGIN * _ONE_IN_VISIBLE
-        return MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
+        plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
+        return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
     def target(self, own: int | None, used: int | None, reported: Sequence[int], leap: bool = False) -> int | None:
         """Return the value to set the sequence to; None if it needs no change.
@@ -130,27 +130,29 @@ class Numbering:
         """
         before = self.start - self.step
         if self.cycles:
-            return self._around(own, reported[-1] if reported else before if used is None else used)
+            return self._cycling_target(own, reported[-1] if reported else before if used is None else used)
         known = [number for number in (*reported, used, own if leap else None) if number is not None]
         last = (max if self.step > 0 else min)(known, default=before)
         sure = self.visible and not leap
         if sure and last == before and own is None:
             return None
         left = max(0, (self.end - last) // self.step)
-        margin = min(LEAP if leap else MARGIN, left // (_ONE_IN_VISIBLE if sure else _ONE_IN_HIDDEN))
+        margin = min(
+            LOCKED_TABLE_MARGIN if leap else SAFETY_MARGIN, left // (_ONE_IN_VISIBLE if sure else _ONE_IN_HIDDEN)
+        )
         ahead = -1 if own is None else (own - last) // self.step
         # The peer has restarted a sequence whose numbers are scarce.
-        restarted = bool(reported) and self.all_shared and margin < MARGIN and ahead > 2 * margin
+        restarted = bool(reported) and self.all_shared and margin < SAFETY_MARGIN and ahead > 2 * margin
         if ahead * 2 >= margin and not restarted:
             return None
         target = max(self.least, min(self.most, last + margin * self.step))
         return None if target == own else target
 
-    def _around(self, own: int | None, last: int) -> int | None:
+    def _cycling_target(self, own: int | None, last: int) -> int | None:
         """Return the target of a cycling sequence."""
         first = self.least if self.step > 0 else self.most
         size = (self.end - first) // self.step + 1
-        margin = min(MARGIN, size // _ONE_IN_HIDDEN)
+        margin = min(SAFETY_MARGIN, size // _ONE_IN_HIDDEN)
         farthest = margin if self.all_shared else size // 2  # this gateway may draw for rows of its own
         if own is not None and margin <= (own - last) // self.step % size <= farthest:
             return None
@@ -220,8 +222,8 @@ class Sequences:
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
         self._scope = scope
-        self._rows = _look_up(connection)
-        self._all = list(_shared(self._rows, scope))
+        self._rows = _read_catalog(connection)
+        self._all = list(_shared_sequences(self._rows, scope))
         self._readings: dict[tuple[int, ...] | None, _Reading] = {}
         self._report = b""
 
@@ -230,11 +232,11 @@ class Sequences:
         """Whether the rows alone show how far each sequence has come."""
         return all(sequence.numbering.visible for sequence in self._all)
 
-    def now(self, connection: Connection) -> Sequences:
+    def refreshed(self, connection: Connection) -> Sequences:
         """Return them as they are now: a migration may have made, renamed or dropped some, or their columns."""
-        return self if self._rows == _look_up(connection) else Sequences(connection, self._scope)
+        return self if self._rows == _read_catalog(connection) else Sequences(connection, self._scope)
 
-    def tell(self, connection: Connection) -> None:
+    def publish_positions(self, connection: Connection) -> None:
         """On the active gateway: write the positions that have changed, for the peer."""
         if self._all:
             self._report = self._report or self._compose_report(connection)
@@ -271,7 +273,7 @@ class Sequences:
             given = [
                 f"{sequence.oid} {sequence.numbering.slack}"
                 for sequence in hidden
-                if (table.oid, sequence.oid) in mentioned or _feeds(sequence, table)
+                if (table.oid, sequence.oid) in mentioned or _feeds_table(sequence, table)
             ]
             for relation in table.relations if given else ():
                 if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
@@ -306,9 +308,9 @@ class Sequences:
             if number is not None:
                 used[sequence.oid].append(number)
         targets = {}
-        for sequence, here in zip(self._all, own, strict=True):
+        for sequence, own_value in zip(self._all, own, strict=True):
             last = (max if sequence.numbering.step > 0 else min)(used[sequence.oid], default=None)
-            if (target := sequence.numbering.target(here, last, reported[sequence.label], leap)) is not None:
+            if (target := sequence.numbering.target(own_value, last, reported[sequence.label], leap)) is not None:
                 targets[sequence.oid] = target
         if targets:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
@@ -319,11 +321,11 @@ class Sequences:
         unread = {sequence.oid: sequence for sequence in self._all}
         labels: list[str] = []
         arrays = []
-        for role, oids in owner_rights.readers(connection, unread).items():
+        for role, oids in owner_rights.group_by_reader(connection, unread).items():
             of_role = [unread.pop(oid) for oid in sorted(oids)]
             arrays.append(owner_rights.read_numbers(connection, role, (sequence.position() for sequence in of_role)))
             labels += (sequence.label for sequence in of_role)
-        arrays.append(_last_values(unread.values()))
+        arrays.append(_last_values_sql(unread.values()))
         labels += (sequence.label for sequence in unread.values())
         return sql.SQL(_REPORT).format(labels, sql.SQL(" || ").join(arrays)).as_bytes(connection)
 
@@ -338,9 +340,11 @@ class Sequences:
             for column in sequence.columns
             if unreported is not None and column.most is not None and (column.indexed or sequence.oid in unreported)
         ]
-        arrays = [_last_values(self._all)]
+        arrays = [_last_values_sql(self._all)]
         sequences: list[_Sequence] = []
-        for role, tables in owner_rights.readers(connection, (column.table_oid for _, column in columns)).items():
+        for role, tables in owner_rights.group_by_reader(
+            connection, (column.table_oid for _, column in columns)
+        ).items():
             of_role = [(sequence, column) for sequence, column in columns if column.table_oid in tables]
             numbers = (sequence.last_in(column) for sequence, column in of_role)
             arrays.append(owner_rights.read_numbers(connection, role, numbers))
@@ -356,26 +360,26 @@ def _without_waiting(connection: Connection) -> Iterator[None]:
         yield
 
 
-def _last_values(sequences: Iterable[_Sequence]) -> sql.Composed:
+def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:
     values = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in sequences)
     return sql.SQL("ARRAY[{}]::int8[]").format(values)
 
 
-def _look_up(connection: Connection) -> list[TupleRow]:
+def _read_catalog(connection: Connection) -> list[TupleRow]:
     return connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
 
 
-def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
+def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
     local = {(entry.schema, entry.table) for entry in scope.tables if entry.kind == "local"}
     own = {(entry.schema, entry.table, name) for entry in scope.tables for name in entry.local}
     whole = {(entry.schema, entry.table) for entry in scope.shared() if not entry.rows and not entry.columns}
     declared = {name for entry in scope.shared() for name in entry.sequences}
     fed: dict[TupleRow, list[_Column]] = defaultdict(list)
-    for *sequence, schema, table, column, most, indexed, table_oid, _rights in rows:
+    for *sequence, schema, table, column, maximum, indexed, table_oid, _rights in rows:
         columns = fed[tuple(sequence)]
         if column:
-            columns.append(_Column((schema, table), column, most and int(most), indexed, table_oid))
-    for (oid, schema, name, start, step, least, most, cycles), columns in fed.items():
+            columns.append(_Column((schema, table), column, maximum and int(maximum), indexed, table_oid))
+    for (oid, schema, name, start, step, least, maximum, cycles), columns in fed.items():
         by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
         if columns and not by_model and all(col.table in local or (*col.table, col.name) in own for col in columns):
             continue
@@ -388,7 +392,7 @@ def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
                 start,
                 step,
                 max([least, *(-limit - 1 for limit in fits)]),
-                min([most, *fits]),
+                min([maximum, *fits]),
                 cycles,
                 visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
                 all_shared=known and all(column.table in whole for column in columns),
@@ -397,7 +401,7 @@ def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
         )
 
 
-def _feeds(sequence: _Sequence, table: SharedTable) -> bool:
+def _feeds_table(sequence: _Sequence, table: SharedTable) -> bool:
     declared = table.wanted.declared.sequences if table.wanted.declared else ()
     return (
         sequence.label in declared

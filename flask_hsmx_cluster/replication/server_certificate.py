@@ -58,9 +58,9 @@ class CertificateFiles:
         write_file(connection, data_file(connection, self.key), key)
 
 
-STANDARD: Final = CertificateFiles("server")
+STANDARD_FILES: Final = CertificateFiles("server")
 #: The files of versions 0.1 and 0.2.
-FORMER: Final = CertificateFiles("hsmx_cluster_server")
+LEGACY_FILES: Final = CertificateFiles("hsmx_cluster_server")
 
 
 def configured_files(connection: Connection) -> CertificateFiles | None:
@@ -73,13 +73,13 @@ def locate(connection: Connection) -> CertificateFiles:
     """Return the files that have the cluster's certificate; without one, those that would get it."""
     if configured := configured_files(connection):
         return configured
-    places = _places(connection)
+    places = _candidate_locations(connection)
     return next((files for files in places if _is_ours(connection, files)), places[0])
 
 
 def store(connection: Connection, certificate: bytes, key: bytes) -> CertificateFiles:
     """Put a certificate into the best place that the server can write, and return that."""
-    *preferred, last_resort = _places(connection)
+    *preferred, last_resort = _candidate_locations(connection)
     for files in preferred:
         with suppress(DatabaseFailure):
             return _store_in(connection, files, certificate, key)
@@ -92,13 +92,13 @@ def _store_in(connection: Connection, files: CertificateFiles, certificate: byte
     return files
 
 
-def _places(connection: Connection) -> list[CertificateFiles]:
+def _candidate_locations(connection: Connection) -> list[CertificateFiles]:
     """Return the possible places, the best first. If the host has its own ``server.crt``, that stays untouched."""
-    beside_data = CertificateFiles(f"{fetch_one(connection, 'SHOW data_directory')}.{FORMER.stem}")
-    taken = file_exists(connection, STANDARD.certificate) or file_exists(connection, STANDARD.key)
-    if taken and not _is_ours(connection, STANDARD):
-        return [beside_data, FORMER]
-    return [STANDARD, beside_data, FORMER]
+    beside_data = CertificateFiles(f"{fetch_one(connection, 'SHOW data_directory')}.{LEGACY_FILES.stem}")
+    taken = file_exists(connection, STANDARD_FILES.certificate) or file_exists(connection, STANDARD_FILES.key)
+    if taken and not _is_ours(connection, STANDARD_FILES):
+        return [beside_data, LEGACY_FILES]
+    return [STANDARD_FILES, beside_data, LEGACY_FILES]
 
 
 def _is_ours(connection: Connection, files: CertificateFiles) -> bool:
@@ -139,7 +139,7 @@ def new_certificate() -> tuple[bytes, bytes]:
     )
 
 
-def belong_together(certificate: bytes, key: bytes) -> bool:
+def key_matches_certificate(certificate: bytes, key: bytes) -> bool:
     try:
         public = load_pem_private_key(key, None).public_key()
         return bool(x509.load_pem_x509_certificate(certificate).public_key() == public)

@@ -16,7 +16,7 @@ from .scope import Scope, TableScope
 #: The host's tables that can be replicated. A partition goes with its table, and an extension's table with its script.
 _REPLICABLE: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.OF_HOST}
+WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.IS_HOST_SCHEMA}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """
@@ -29,18 +29,18 @@ WHERE c.oid IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON 
 _IS_PAIR: Final = "SELECT (node_id, peer_id) = (%s, %s) FROM hsmx_cluster.node"
 
 
-def matched(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
+def tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
     """Return the scope of each table that a pattern covers.
 
     :param known: the tables that have a scope already.
     """
-    return patterns.expand(scope.patterns, (name for name in _replicable(connection) if name not in known))
+    return patterns.expand(scope.patterns, (name for name in _replicable_tables(connection) if name not in known))
 
 
 def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
     """Yield a finding for each sharing pattern that covers no table."""
     sharing = [pattern for pattern in scope.patterns if pattern.kind != "local"]
-    tables = _replicable(connection) if sharing else []
+    tables = _replicable_tables(connection) if sharing else []
     for pattern in sharing:
         if not any(patterns.matches(pattern, *name) for name in tables):
             yield Finding(
@@ -64,7 +64,7 @@ def still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: st
     return [table.name for table in scope.formerly_shared if places[table.schema, table.table] in shared]
 
 
-def _replicable(connection: Connection) -> list[Name]:
+def _replicable_tables(connection: Connection) -> list[Name]:
     """Return the tables that a scope can name."""
     rows = connection.execute(_REPLICABLE.encode())
     return [(schema, table) for schema, table in rows if f"{schema}{table}".isprintable()]

@@ -142,11 +142,11 @@ class StreamHealth:
 
     def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the active gateway: yield an alarm if a stream has been behind for long."""
-        for subscription in self._lasting(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+        for subscription in self._lasting_longer_than(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "data_behind",
                 "critical",
-                _behind(subscription, peer),
+                _describe_lag(subscription, peer),
                 Sentence(
                     "Check the load and the PostgreSQL log on %(peer)s. %(own)s keeps the changes in the meantime.",
                     own=own,
@@ -156,7 +156,7 @@ class StreamHealth:
 
     def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
-        for _, pid in self._lasting(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+        for _, pid in self._lasting_longer_than(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "apply_blocked",
                 "critical",
@@ -173,7 +173,7 @@ class StreamHealth:
                 ),
             )
 
-    def _lasting(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
+    def _lasting_longer_than(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
         report = self.report
         return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 
@@ -183,12 +183,14 @@ def _prove_delivery(report: StreamReport, delivery: Delivery, peer: str) -> Proo
     if report.altered:
         return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)
     if not delivery.keeps_up:
-        return Proof(key, subject, False, _behind(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S)
+        return Proof(
+            key, subject, False, _describe_lag(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S
+        )
     text = Sentence("%(peer)s has stored the latest changes.", peer=peer)
     return Proof(key, subject, True, text, delivery.delivered_at, MAX_REPORT_AGE_S)
 
 
-def _behind(subscription: str, peer: str) -> str:
+def _describe_lag(subscription: str, peer: str) -> str:
     if subscription == SUBSCRIPTION_BULK:
         return Sentence("%(peer)s has not stored the latest changes to the bulk tables.", peer=peer)
     return Sentence("%(peer)s has not stored the latest changes to the shared tables.", peer=peer)

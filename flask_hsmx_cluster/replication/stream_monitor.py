@@ -53,15 +53,15 @@ class StreamMonitor:
             self._positions.clear()
         if writable:
             self._positions.append((now, flushed))
-        self._deliveries = tuple(self._delivery(name, positions.get(slot)) for name, slot in slots.items())
+        self._deliveries = tuple(self._measure_delivery(name, positions.get(slot)) for name, slot in slots.items())
         if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
             self._catalog_checked_at = now
             self._tables_digest = publication_checks.tables_digest(connection)
             self._findings = list(publication_checks.check_foreign(connection))
-        altered = publication_checks.altered(connection)
+        altered = publication_checks.altered_publications(connection)
         return StreamReport(now, writable, self._deliveries, tuple(altered), tuple(self._findings), self._tables_digest)
 
-    def _delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> Delivery:
+    def _measure_delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> Delivery:
         """Compare the noted positions with those that a slot has confirmed and that its reader has reported."""
         if slot is None:
             return Delivery(subscription, False, False, None, 0.0, 0)

@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 #: The publications of each subscription.
 PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
 #: How long dropping one slot may take, s.
-MAX_DROP_S = 5.0
+DROP_SLOT_TIMEOUT_S = 5.0
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
 _SLOT_USABLE = b"""
@@ -99,7 +99,7 @@ FROM {_ALL_SUBSCRIPTIONS}
 #: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
 LAUNCHER_TIMEOUT_S: Final = 5.0
 #: PostgreSQL restarts a terminated launcher after this time.
-LAUNCHER_RESTART_S: Final = 5.0
+LAUNCHER_RESTART_DELAY_S: Final = 5.0
 #: From this version on, start times are kept in shared memory, so restarting the launcher does not help.
 SHARED_START_TIMES_VERSION: Final = 160000
 _TERMINATE_LAUNCHER: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
@@ -146,16 +146,16 @@ def publish(connection: Connection, scope: Scope) -> None:
     bulk = [entry for entry in shared if entry.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
     with failures(Sentence("The shared tables cannot be published")), connection.transaction():
-        for statement in adjustments(connection, scope):
+        for statement in pending_statements(connection, scope):
             connection.execute(statement)
         publication_checks.mark_gaps(connection)
         # A row written while the publications are missing would block the slot permanently.
         unpublish(connection)
-        _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
-        _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
-        _create(connection, PUBLICATION_BULK, [*map(_published, bulk)], _ALL)
+        _create(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
+        _create(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
+        _create(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
         publication_checks.record(connection)
-        event_triggers.declare(connection, scope)
+        event_triggers.record_local_columns(connection, scope)
         let_owners_read(connection)
     _drop_incomplete_slots(connection)
 
@@ -163,7 +163,7 @@ def publish(connection: Connection, scope: Scope) -> None:
 def _drop_incomplete_slots(connection: Connection) -> None:
     """Drop the slots of publications that were altered. A peer of any version resyncs after a lost slot."""
     with failures(Sentence("A replication slot cannot be dropped")):
-        if not (gaps := publication_checks.gaps(connection)):
+        if not (gaps := publication_checks.publications_with_gaps(connection)):
             return
         log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
         for subscription, publications in PUBLICATIONS_OF.items():
@@ -172,13 +172,13 @@ def _drop_incomplete_slots(connection: Connection) -> None:
         publication_checks.clear_gaps(connection)
 
 
-def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
+def pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the statements that the shared tables still need to be replicated."""
     tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
     return [
-        *replica_identity.changes(connection, tables),
-        *search_path.changes(connection, tables),
-        *long_values.changes(connection, tables),
+        *replica_identity.correction_statements(connection, tables),
+        *search_path.pin_statements(connection, tables),
+        *long_values.trigger_statements(connection, tables),
         *Sequences(connection, scope).changes(connection, tables),
     ]
 
@@ -193,7 +193,7 @@ def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], pu
     connection.execute(statement)
 
 
-def _published(scope: TableScope) -> sql.Composed:
+def _published_tables_sql(scope: TableScope) -> sql.Composed:
     columns = sql.SQL(" ({})").format(identifiers(scope.columns))
     return sql.Composed(
         [
@@ -247,8 +247,8 @@ def make_first_slots(connection: Connection, scope: Scope, peer_id: str) -> None
 
 def lost(connection: Connection, slot: str) -> bool:
     """Return whether a slot is missing or unusable."""
-    found = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
-    return found is None or not found[0]
+    row = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
+    return row is None or not row[0]
 
 
 def remake_slot(connection: Connection, slot: str) -> None:
@@ -301,7 +301,7 @@ def drop_all_slots(connection: Connection) -> None:
 
 
 def _drop_slot(connection: Connection, name: str) -> None:
-    deadline = time.monotonic() + MAX_DROP_S
+    deadline = time.monotonic() + DROP_SLOT_TIMEOUT_S
     while True:
         connection.execute(
             "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = %s AND active", (name,)
@@ -417,7 +417,7 @@ def _is_slot_of(subscription: str, slot: str) -> bool:
     return slot == slot_of(subscription, consumer)
 
 
-def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
+def subscribed_tables(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
     """Return the tables that a subscription follows, and for each whether PostgreSQL has copied its rows."""
     rows = connection.execute(
         b"""SELECT n.nspname::text, c.relname::text, r.srsubstate IN ('s', 'r')
@@ -474,11 +474,11 @@ def record_followed(own: Connection, published: Iterable[SharedTable]) -> None:
 
     :param published: must be read before copying or comparing, so that a table recreated meanwhile is found next time.
     """
-    own.execute(_RECORD_FOLLOWED.encode(), _arrays(published))
-    trust(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
+    own.execute(_RECORD_FOLLOWED.encode(), _as_name_arrays(published))
+    grant_apply_reads(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
 
 
-def trust(own: Connection, tables: Iterable[int]) -> None:
+def grant_apply_reads(own: Connection, tables: Iterable[int]) -> None:
     """Let the apply role read these tables again, because they are in sync or are being replaced by it."""
     for (name,) in own.execute(_DISTRUSTED, (list(tables), APPLY_ROLE)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
@@ -491,20 +491,20 @@ def forget_incomplete(own: Connection) -> None:
 
 def mark_recreated(own: Connection, published: Iterable[SharedTable]) -> list[str]:
     """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
-    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _arrays(published))]
+    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _as_name_arrays(published))]
 
 
-def never_followed(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
+def never_followed_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
     """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
-    now = set(own.execute(_CURRENT_OIDS.encode(), _arrays(published)))
+    now = set(own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(published)))
     return frozenset((schema, name) for schema, name, _, _ in now - known)
 
 
 def uncopied(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
     """On the passive gateway, return the tables whose rows are still to be copied."""
-    return set(own.execute(_UNCOPIED.encode(), _arrays(published)))
+    return set(own.execute(_UNCOPIED.encode(), _as_name_arrays(published)))
 
 
 def record_replicated(active: Connection) -> None:
@@ -516,11 +516,11 @@ def never_shared(own: Connection, peer: Connection) -> list[Name]:
     """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
     followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
     followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
-    present = own.execute(_CURRENT_OIDS.encode(), _arrays(shared_tables(peer, PUBLICATIONS).values()))
-    return [(schema, name) for schema, name, here, _ in present if here not in followed]
+    present = own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(shared_tables(peer, PUBLICATIONS).values()))
+    return [(schema, name) for schema, name, local_oid, _ in present if local_oid not in followed]
 
 
-def _arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
+def _as_name_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
     tables = [table for table in published if table.schema != SCHEMA]
     return [table.schema for table in tables], [table.name for table in tables], [table.oid for table in tables]
 
@@ -528,7 +528,7 @@ def _arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], lis
 # Apply workers -----------------------------------------------------------------------------------------------------
 
 
-class Launcher:
+class LauncherWatchdog:
     """Restarts PostgreSQL's logical replication launcher if it is stuck.
 
     The launcher measures ``wal_retrieve_retry_interval`` by the wall clock (``ApplyLauncherMain``). If the clock is set
@@ -542,7 +542,7 @@ class Launcher:
         self._idle: set[tuple[str, int]] = set()
         self._since = 0.0
 
-    def look(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
+    def observe(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
         """Restart the launcher if needed. Call about once a second; ``at`` is monotonic time."""
         if connection.info.server_version >= SHARED_START_TIMES_VERSION:
             return
@@ -560,7 +560,7 @@ class Launcher:
         except DatabaseFailure:
             return
         connection.execute(_TERMINATE_LAUNCHER)
-        self._since = at + LAUNCHER_RESTART_S
+        self._since = at + LAUNCHER_RESTART_DELAY_S
         log.info("PostgreSQL starts no replication worker: restarting its launcher")
 
 
@@ -585,7 +585,7 @@ class ApplyStalls:
         self._positions: dict[str, _Position] = {}
         self._due: dict[str, int] = {}
 
-    def look(self, streams: Iterable[Stream], now: float) -> bool:
+    def observe(self, streams: Iterable[Stream], now: float) -> bool:
         """Return whether a stream needs a resync. Call about once a second; ``now`` is boot time."""
         self._due = {}
         for stream in streams:
@@ -596,7 +596,7 @@ class ApplyStalls:
                 self._due[stream.name] = stream.apply_errors
         return bool(self._due)
 
-    def take(self, now: float) -> frozenset[str]:
+    def claim_due(self, now: float) -> frozenset[str]:
         """Return the streams that are due, and count that as an attempt."""
         due = self._due
         self._due = {}

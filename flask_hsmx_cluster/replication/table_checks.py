@@ -11,7 +11,7 @@ from psycopg import sql
 from ..errors import Finding
 from ..sentence import Sentence, joined
 from . import replica_identity, search_path, stored_tables
-from .catalog import Name, SharedTable, Wanted, describe, published
+from .catalog import Name, SharedTable, Wanted, describe, published_tables
 from .connections import Connection, failures, fetch_one
 from .migration.state import undeclared_tables
 from .names import PUBLICATIONS, SCHEMA
@@ -43,7 +43,7 @@ FROM pg_constraint WHERE NOT convalidated AND (contype = 'n' AND conrelid = ANY(
 """
 _STORED: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.OF_HOST}
+WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.IS_HOST_SCHEMA}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """
@@ -55,31 +55,33 @@ JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORD
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
 
 
-def of_scope(scope: Scope) -> list[Wanted]:
+def table_specs(scope: Scope) -> list[Wanted]:
     """Return the shared tables as they are declared."""
     return [Wanted(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
 
 
 def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
     """Return the shared tables that exist."""
-    return list(describe(connection, of_scope(scope)).values())
+    return list(describe(connection, table_specs(scope)).values())
 
 
-def located(connection: Connection, scope: Scope) -> Scope:
+def resolve_schemas(connection: Connection, scope: Scope) -> Scope:
     """Resolve the schemas of a scope's tables, keeping their order."""
     places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
     return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
-def expanded(connection: Connection, declared: Scope) -> Scope:
+def expand_patterns(connection: Connection, declared: Scope) -> Scope:
     """Replace a scope's patterns with the tables that they cover."""
     if not declared.patterns:
         return declared
-    scope = located(connection, declared)
-    known = {(table.schema, table.table) for table in (*scope.tables, *_inheriting(connection, scope))}
+    scope = resolve_schemas(connection, declared)
+    known = {(table.schema, table.table) for table in (*scope.tables, *_inheriting_tables(connection, scope))}
     known |= {(table.schema, table.table) for table in declared.tables}
     return replace(
-        declared, tables=(*declared.tables, *stored_tables.matched(connection, declared, known)), patterns=()
+        declared,
+        tables=(*declared.tables, *stored_tables.tables_matching_patterns(connection, declared, known)),
+        patterns=(),
     )
 
 
@@ -89,22 +91,22 @@ def present_scope(connection: Connection, declared: Scope) -> Scope:
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
     with their table. An inheriting table follows its parent unless it is declared itself.
     """
-    scope = located(connection, expanded(connection, declared))
-    scope = Scope((*scope.tables, *_inheriting(connection, scope)))
+    scope = resolve_schemas(connection, expand_patterns(connection, declared))
+    scope = Scope((*scope.tables, *_inheriting_tables(connection, scope)))
     scope = Scope((*scope.tables, *undeclared_tables(connection, scope)))
-    there = describe(connection, of_scope(scope))
-    partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
-    sent = {(table.schema, table.table): table.columns for table in published(connection, PUBLICATIONS)}
+    existing = describe(connection, table_specs(scope))
+    partitions = {(part.schema, part.name) for table in existing.values() for part in table.partitions}
+    sent = {(table.schema, table.table): table.columns for table in published_tables(connection, PUBLICATIONS)}
     return Scope(
         tuple(
-            entry if entry.kind == "local" else _with_current_columns(entry, there[name], sent.get(name))
+            entry if entry.kind == "local" else _with_current_columns(entry, existing[name], sent.get(name))
             for entry in scope.tables
-            if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in there)
+            if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in existing)
         )
     )
 
 
-def _inheriting(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+def _inheriting_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     children: dict[Name, list[Name]] = {}
     for parent_schema, parent_name, schema, name in connection.execute(_INHERITANCE):
         children.setdefault((parent_schema, parent_name), []).append((schema, name))
@@ -129,24 +131,24 @@ def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[
     return replace(scope, columns=(*table.columns, *added))
 
 
-def layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
+def read_layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
     """Return the layouts of the existing tables by name."""
-    return {layout.name: layout for layout in map(_layout, describe(connection, tables).values())}
+    return {layout.name: layout for layout in map(_build_layout, describe(connection, tables).values())}
 
 
 def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
     """Return the shared tables' layouts by their declared names."""
-    declared = expanded(connection, declared)
-    scope = located(connection, declared)
-    found = layouts(connection, of_scope(scope))
+    declared = expand_patterns(connection, declared)
+    scope = resolve_schemas(connection, declared)
+    by_name = read_layouts(connection, table_specs(scope))
     return {
-        entry.name: replace(found[real.name], name=entry.name)
+        entry.name: replace(by_name[real.name], name=entry.name)
         for entry, real in zip(declared.tables, scope.tables, strict=True)
-        if real.name in found
+        if real.name in by_name
     }
 
 
-def _layout(table: SharedTable) -> Layout:
+def _build_layout(table: SharedTable) -> Layout:
     unique = (f"UNIQUE {index.definition}" for index in table.indexes if index.unique and not index.primary)
     return Layout(
         f"{table.schema}.{table.name}",
@@ -177,11 +179,11 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with failures(Sentence("The shared tables cannot be inspected")):
-        found = tables_of(connection, present_scope(connection, scope))
-        relations = {(relation.schema, relation.name): relation.oid for table in found for relation in table.relations}
+        shared = tables_of(connection, present_scope(connection, scope))
+        relations = {(relation.schema, relation.name): relation.oid for table in shared for relation in table.relations}
         places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
-        yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
-        for table in found:
+        yield from (_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
+        for table in shared:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
             yield Finding(
@@ -262,10 +264,10 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
             )
 
 
-def _missing(connection: Connection, schema: str, name: str) -> Finding:
+def _missing_table_finding(connection: Connection, schema: str, name: str) -> Finding:
     text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
     remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
-    if others := list(search_path.namesakes(connection, [name]).get(name, ())):
+    if others := list(search_path.find_tables_named(connection, [name]).get(name, ())):
         schemas = ", ".join(others[:MAX_NAMES_SHOWN])
         text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
         remedy = Sentence(
@@ -291,7 +293,7 @@ def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding
             ),
         )
         return
-    if table.by_whole_row and (columns := replica_identity.left_out(connection, table)):
+    if table.by_whole_row and (columns := replica_identity.columns_ruling_out_full(connection, table)):
         yield Finding(
             "table_identity",
             Sentence(

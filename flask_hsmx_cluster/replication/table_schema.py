@@ -81,7 +81,9 @@ class Layout:
     def digest(self) -> str:
         """Return a digest of everything that must agree. Local columns are ignored."""
         data = self.to_dict()
-        return digest({**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_name)})
+        return digest(
+            {**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_column_name)}
+        )
 
     def to_dict(self) -> LayoutJson:
         """Return the form that is sent to the peer, within the limits of :meth:`from_dict`."""
@@ -101,7 +103,7 @@ def one_line(text: str) -> str:
     return f"{printable_only(text[:200], ' ')}… {digest(text)}"
 
 
-def differences(
+def compare_layouts(
     active: Mapping[str, Layout], passive: Mapping[str, Layout], active_name: str, passive_name: str
 ) -> list[Finding]:
     """Return what keeps the active gateway's rows from being stored on the passive one, or may do so.
@@ -110,12 +112,12 @@ def differences(
     :param passive: the same tables on the passive one, as far as it has them.
     :param active_name: the display name.
     """
-    found: list[Finding] = []
+    findings: list[Finding] = []
     for name, layout in sorted(active.items()):
         if name in passive:
-            found += _Pair(layout, passive[name], active_name, passive_name).findings()
+            findings += _TablePair(layout, passive[name], active_name, passive_name).findings()
         else:
-            found.append(
+            findings.append(
                 Finding(
                     "schema_table_missing",
                     Sentence(
@@ -124,18 +126,18 @@ def differences(
                         name=name,
                         passive_name=passive_name,
                     ),
-                    migrate(passive_name),
+                    migration_remedy(passive_name),
                 )
             )
-    return found
+    return findings
 
 
-def migrate(name: str) -> str:
+def migration_remedy(name: str) -> str:
     """Return the remedy where a gateway's tables are older than the peer's."""
     return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
 
 
-class _Pair:
+class _TablePair:
     """One table on both gateways."""
 
     def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
@@ -144,22 +146,22 @@ class _Pair:
         self._a = active_name
         self._p = passive_name
         self._sent = {column.name: column for column in active.columns if column.travels and not column.generated}
-        self._here = {column.name: column for column in passive.columns}
+        self._passive_columns = {column.name: column for column in passive.columns}
 
     def findings(self) -> Iterator[Finding]:
-        yield from self._missing()
+        yield from self._check_missing_columns()
         for name, sent in self._sent.items():
-            if name in self._here:
-                yield from self._column(sent, self._here[name])
-        for name, here in self._here.items():
+            if name in self._passive_columns:
+                yield from self._check_column(sent, self._passive_columns[name])
+        for name, passive_column in self._passive_columns.items():
             if name not in self._sent:
-                yield from self._more(here)
-        yield from self._identity()
-        yield from self._constraints()
-        yield from self._labels()
+                yield from self._check_extra_column(passive_column)
+        yield from self._check_identity()
+        yield from self._check_constraints()
+        yield from self._check_enum_labels()
 
-    def _missing(self) -> Iterator[Finding]:
-        if missing := [name for name in self._sent if name not in self._here]:
+    def _check_missing_columns(self) -> Iterator[Finding]:
+        if missing := [name for name in self._sent if name not in self._passive_columns]:
             yield Finding(
                 "schema_column_missing",
                 Sentence(
@@ -169,12 +171,12 @@ class _Pair:
                     passive=self._p,
                     active=self._a,
                 ),
-                migrate(self._p),
+                migration_remedy(self._p),
             )
 
-    def _column(self, sent: ColumnLayout, here: ColumnLayout) -> Iterator[Finding]:
+    def _check_column(self, sent: ColumnLayout, passive_column: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{sent.name}"
-        if here.generated:
+        if passive_column.generated:
             yield Finding(
                 "schema_column_differs",
                 Sentence(
@@ -185,24 +187,24 @@ class _Pair:
                 ),
                 Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."),
             )
-        elif sent.type != here.type:
-            fits = fits_into(sent.type, here.type)
+        elif sent.type != passive_column.type:
+            fits = fits_into(sent.type, passive_column.type)
             yield Finding(
                 "schema_column_differs",
                 Sentence(
                     "The column %(name)s is %(type)s on %(passive)s and %(sent)s on %(active)s.",
                     name=name,
-                    type=here.type,
+                    type=passive_column.type,
                     passive=self._p,
                     sent=sent.type,
                     active=self._a,
                 ),
                 Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a)
                 if fits
-                else migrate(self._p),
+                else migration_remedy(self._p),
                 blocking=not fits,
             )
-        if here.required and not sent.required:
+        if passive_column.required and not sent.required:
             yield Finding(
                 "schema_column_required",
                 Sentence(
@@ -216,9 +218,9 @@ class _Pair:
                 blocking=False,
             )
 
-    def _more(self, here: ColumnLayout) -> Iterator[Finding]:
-        name = f"{self._active.name}.{here.name}"
-        if here.required and not here.filled and not here.generated:
+    def _check_extra_column(self, passive_column: ColumnLayout) -> Iterator[Finding]:
+        name = f"{self._active.name}.{passive_column.name}"
+        if passive_column.required and not passive_column.filled and not passive_column.generated:
             yield Finding(
                 "schema_column_required",
                 Sentence(
@@ -230,7 +232,7 @@ class _Pair:
                 ),
                 Sentence("Give it a default in the database (server_default), or make it nullable."),
             )
-        elif here.filled and not here.generated and not self._active.key:
+        elif passive_column.filled and not passive_column.generated and not self._active.key:
             yield Finding(
                 "schema_column_more",
                 Sentence(
@@ -241,7 +243,7 @@ class _Pair:
                 ),
                 Sentence("Migrate %(active)s now.", active=self._a),
             )
-        elif here.travels and not here.generated:
+        elif passive_column.travels and not passive_column.generated:
             yield Finding(
                 "schema_column_more",
                 Sentence("The column %(name)s exists on %(passive)s only.", name=name, passive=self._p),
@@ -249,7 +251,7 @@ class _Pair:
                 blocking=False,
             )
 
-    def _identity(self) -> Iterator[Finding]:
+    def _check_identity(self) -> Iterator[Finding]:
         # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
             keys = [", ".join(key) or Sentence("no key") for key in (self._active.key, self._passive.key)]
@@ -263,14 +265,16 @@ class _Pair:
                     other_keys=keys[1],
                     passive=self._p,
                 ),
-                joined([Sentence("Use the same key on both gateways."), migrate(self._p)]),
+                joined([Sentence("Use the same key on both gateways."), migration_remedy(self._p)]),
             )
 
-    def _labels(self) -> Iterator[Finding]:
-        here = set(self._passive.labels)
-        enums = {column for column, _ in here}
+    def _check_enum_labels(self) -> Iterator[Finding]:
+        passive_labels = set(self._passive.labels)
+        enums = {column for column, _ in passive_labels}
         if missing := [
-            (column, label) for column, label in self._active.labels if column in enums and (column, label) not in here
+            (column, label)
+            for column, label in self._active.labels
+            if column in enums and (column, label) not in passive_labels
         ]:
             column, label = missing[0]
             yield Finding(
@@ -283,10 +287,10 @@ class _Pair:
                     active=self._a,
                     passive=self._p,
                 ),
-                migrate(self._p),
+                migration_remedy(self._p),
             )
 
-    def _constraints(self) -> Iterator[Finding]:
+    def _check_constraints(self) -> Iterator[Finding]:
         if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
             yield Finding(
                 "schema_constraint_more",
@@ -305,24 +309,24 @@ class _Pair:
 
 def fits_into(narrow: str, wide: str) -> bool:
     """Return whether a column of the second type takes every value of one of the first."""
-    (narrow, narrow_length) = _split(narrow)
-    (wide, wide_length) = _split(wide)
+    (narrow, narrow_length) = _split_type(narrow)
+    (wide, wide_length) = _split_type(wide)
     for family in _WIDER:
         if narrow in family and wide in family:
             if family.index(narrow) < family.index(wide):
                 return not wide_length
-            return narrow == wide and (not wide_length or _shorter(narrow_length, wide_length))
+            return narrow == wide and (not wide_length or _is_shorter(narrow_length, wide_length))
     return False
 
 
-def _shorter(length: str, other: str) -> bool:
+def _is_shorter(length: str, other: str) -> bool:
     return length.isdecimal() and other.isdecimal() and int(length) <= int(other)
 
 
-def _split(type_name: str) -> tuple[str, str]:
+def _split_type(type_name: str) -> tuple[str, str]:
     name, _, length = type_name.partition("(")
     return name, length.rstrip(")")
 
 
-def _name(column: ColumnLayoutJson) -> str:
+def _column_name(column: ColumnLayoutJson) -> str:
     return str(column["name"])

@@ -66,7 +66,7 @@ class BackgroundTask(Generic[State]):
     def _failed(self, error: Exception) -> Fields:
         if not isinstance(error, ClusterError):
             log.error("The background task %s failed", self._name, exc_info=error)
-        return outcome_of(error)
+        return describe_failure(error)
 
     def _finish(self, **outcome: object) -> None:
         self._update(**outcome, under_way=False, ended_at=wall_time("seconds"), progress=None, left_s=None)
@@ -87,7 +87,7 @@ def _replace_fields(state: State, fields: Fields) -> State:
     return copied
 
 
-def explained(error: Exception) -> ClusterError:
+def explain_error(error: Exception) -> ClusterError:
     """Return an error that is fit for a page. The caller logs an unexpected one."""
     if isinstance(error, ClusterError):
         return error
@@ -99,7 +99,7 @@ def explained(error: Exception) -> ClusterError:
     )
 
 
-def outcome_of(error: Exception) -> Failure:
+def describe_failure(error: Exception) -> Failure:
     """Return the state of a task that has failed."""
-    found = explained(error)
-    return {"error": found.message, "remedy": found.remedy}
+    explanation = explain_error(error)
+    return {"error": explanation.message, "remedy": explanation.remedy}

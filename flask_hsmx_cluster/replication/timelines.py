@@ -45,19 +45,19 @@ def begin(connection: Connection) -> None:
     connection.execute(_BEGIN, prepare=True)
 
 
-def numbered(connection: Connection) -> bool:
+def has_incarnation(connection: Connection) -> bool:
     """Return whether this server run has its incarnation number."""
     return bool(fetch_one(connection, _NUMBERED))
 
 
-def number(connection: Connection, node_id: str) -> None:
+def assign_incarnation(connection: Connection, node_id: str) -> None:
     """Give this server run a new incarnation number, and record its LSN."""
     begin(connection)
     connection.execute(_NUMBER, (node_id, node_id))
     connection.execute(_NUMBER_STANDS)
 
 
-def went_back(
+def detect_older_publisher(
     publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
 ) -> str:
     """Return the evidence that a publisher is older than its subscriber's copy, or "".
@@ -78,7 +78,7 @@ def went_back(
     if newest is not None and not fetch_one(publisher, _KNOWS, publisher_id, *newest):
         return Sentence("it has no record of its own start number %(n)s", n=newest[0])
     newest = publisher.execute(_NEWEST, (publisher_id,)).fetchone()
-    if newest is None or not brings_numbers or not numbered(publisher):
+    if newest is None or not brings_numbers or not has_incarnation(publisher):
         return ""
     stands = fetch_one(publisher, "SELECT numbered_lsn::text FROM hsmx_cluster.life")
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_one(
@@ -93,14 +93,14 @@ def went_back(
     return ""
 
 
-def returned_older(own: Connection, position: str) -> str:
+def detect_older_former_active(own: Connection, position: str) -> str:
     """Return the evidence that a formerly active gateway has come back with older data, or "".
 
     :param position: its last LSN that the peer has applied.
     """
     begin(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
-    if not numbered(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
+    if not has_incarnation(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
         return Sentence(
             "its server started at %(start)s, but %(position)s was already received from it",
             start=began,
@@ -109,7 +109,7 @@ def returned_older(own: Connection, position: str) -> str:
     return ""
 
 
-def note(own: Connection, active: Connection) -> None:
+def record_position(own: Connection, active: Connection) -> None:
     """Record this passive gateway's LSN on the active one.
 
     Only call this after all checks have passed: it overwrites the earlier records on both gateways.
@@ -120,7 +120,7 @@ def note(own: Connection, active: Connection) -> None:
     active.execute(_NOTE, (reached, reached), prepare=True)
 
 
-def followed_older(follower: Connection, other: Connection) -> str:
+def detect_older_follower(follower: Connection, other: Connection) -> str:
     """Return the evidence that a follower is behind the LSN that it recorded on its peer, or ""."""
     noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
     ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")

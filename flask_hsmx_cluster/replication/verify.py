@@ -27,20 +27,20 @@ from psycopg.rows import TupleRow
 
 from ..sentence import Sentence
 from . import owner_rights, subscriptions
-from .catalog import Name, SharedTable, counterparts, shared_tables
+from .catalog import Name, SharedTable, describe_counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import SUBSCRIPTION
 from .row_sql import Key, Rows, listed, row_text, text
 from .scope import Scope
 
 #: Rows of one chunk.
-CHUNK: Final = 10_000
+CHUNK_ROWS: Final = 10_000
 #: Buckets of a table without key; a power of two.
 BUCKETS: Final = 4096
 #: The comparison of a table stops after this many differing keys.
 MAX_KEYS: Final = 1000
 #: Rounds in which a suspect is read. One would not do: a row may change and change back between two readings.
-ROUNDS: Final = 8
+RECHECK_ROUNDS: Final = 8
 ROUND_INTERVAL_S: Final = 0.05
 #: How long the passive gateway gets to apply what the active one has written, s.
 APPLY_TIMEOUT_S: Final = 10.0
@@ -144,7 +144,7 @@ def verify(
     passive_id: str,
     *,
     progress: Callable[[VerifyProgress], None] = lambda _: None,
-    chunk: int = CHUNK,
+    chunk: int = CHUNK_ROWS,
 ) -> VerifyResult:
     """Compare the shared tables of both gateways. See :class:`Replicas` for the first parameters.
 
@@ -154,16 +154,16 @@ def verify(
     """
     begun = time.monotonic()
     with failures(Sentence("The data cannot be compared")):
-        tables = comparisons(Replicas(active, passive, scope, passive_id), chunk)
-        expected = [_expected(active, comparison.table) for comparison in tables.values()]
+        tables = plan_comparisons(Replicas(active, passive, scope, passive_id), chunk)
+        expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
         results: list[TableResult] = []
 
         def report(rows: int) -> None:
             number = len(results)
             before = sum(result.rows for result in results)
-            here = max(rows, expected[number])
-            total = before + here + sum(expected[number + 1 :])
-            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, here, before + rows, total))
+            table_rows = max(rows, expected[number])
+            total = before + table_rows + sum(expected[number + 1 :])
+            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, table_rows, before + rows, total))
 
         for comparison in tables.values():
             results.append(comparison.run(report))
@@ -176,24 +176,24 @@ def verify(
     return VerifyResult(tuple(results), time.monotonic() - begun)
 
 
-def comparisons(replicas: Replicas, chunk: int = CHUNK) -> dict[Name, TableComparison]:
+def plan_comparisons(replicas: Replicas, chunk: int = CHUNK_ROWS) -> dict[Name, TableComparison]:
     """Return a comparison for each table that the active gateway publishes."""
     tables: dict[Name, TableComparison] = {}
     for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
         published = shared_tables(replicas.active, publications, replicas.scope)
-        stored = counterparts(replicas.passive, list(published.values()))
+        stored = describe_counterparts(replicas.passive, list(published.values()))
         declared = shared_tables(replicas.passive, publications, replicas.scope)
-        copied = subscriptions.subscribed(replicas.passive, subscription)
+        copied = subscriptions.subscribed_tables(replicas.passive, subscription)
         for name, table in published.items():
             comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
             if not copied.get(name):
                 comparison.obstacle = Sentence("The passive gateway has not copied this table yet.")
-            elif name in declared and not _covers(table, declared[name]):
+            elif name in declared and not _publishes_all(table, declared[name]):
                 comparison.obstacle = Sentence("The active gateway publishes other rows or columns of this table.")
     return dict(sorted(tables.items()))
 
 
-def _covers(published: SharedTable, declared: SharedTable) -> bool:
+def _publishes_all(published: SharedTable, declared: SharedTable) -> bool:
     """Return whether the active gateway publishes all that the passive one shares. Only that can be read."""
     columns = {column for column in declared.columns if column in published.every}
     return published.rows == declared.rows and columns <= set(published.columns)
@@ -254,19 +254,19 @@ class TableComparison:
         :raises DatabaseFailure: the passive gateway does not catch up.
         """
         batch: set[Key] = set()
-        with closing(self._suspects(report)) as suspects:
+        with closing(self._find_suspects(report)) as suspects:
             for key in suspects:
                 batch.add(key)
                 if len(batch) >= self._chunk:
-                    yield from self._settle(batch)
+                    yield from self._recheck(batch)
                     batch = set()
-        yield from self._settle(batch)
+        yield from self._recheck(batch)
 
-    def _suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+    def _find_suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
         """Yield the keys that do not match at the first reading."""
         if not self.table.key:
             self._rows = digest(self._active, self._source, Range()).rows
-            yield from differing(
+            yield from differing_keys(
                 bucket_digests(self._active, self._source), bucket_digests(self._passive, self._mirror)
             )
             report(self._rows)
@@ -278,14 +278,14 @@ class TableComparison:
                 # The active gateway reads the next chunk while the passive one reads this.
                 following = part.upto and next_chunk(self._active, self._source, part.upto, self._chunk)
                 if passive.result() != active:
-                    yield from self._mismatches(part)
+                    yield from self._find_mismatches(part)
                 self._rows += active.rows
                 report(self._rows)
                 if not following:
                     return
                 part, active = following
 
-    def _mismatches(self, part: Range) -> Iterator[Key]:
+    def _find_mismatches(self, part: Range) -> Iterator[Key]:
         """Yield the keys of a range that do not match. On the passive gateway it may have any number of rows."""
         unmatched = row_digests(self._active, self._source, part)
         for key, value in _paged_digests(self._passive, self._mirror, part):
@@ -293,11 +293,11 @@ class TableComparison:
                 yield key
         yield from unmatched
 
-    def _settle(self, suspects: set[Key]) -> list[Key]:
+    def _recheck(self, suspects: set[Key]) -> list[Key]:
         """Read suspects again, and return those that differ."""
         active_values: dict[Key, set[int | None]] = defaultdict(set)
         passive_values: dict[Key, set[int | None]] = defaultdict(set)
-        for number in range(ROUNDS + 1):
+        for number in range(RECHECK_ROUNDS + 1):
             if not suspects:
                 break
             if number:  # the first reading clears most suspects without a wait
@@ -344,11 +344,11 @@ def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int)
         "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
     ).format(
         key=listed(rows.key("t")),
-        row=_row_digest(rows),
+        row=_row_digest_sql(rows),
         rows=rows.source,
-        where=_in(rows, Range(after)),
+        where=_range_condition(rows, Range(after)),
         size=size,
-        texts=_key_texts(rows),
+        texts=_key_texts_sql(rows),
         down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
     )
     [(count, total, last)] = _fetch(connection, rows, query, ["int8", "numeric", "text[]"])
@@ -358,7 +358,7 @@ def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int)
 def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
     """Return the digest of a range."""
     query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
-        _row_digest(rows), rows.source, _in(rows, part)
+        _row_digest_sql(rows), rows.source, _range_condition(rows, part)
     )
     [(count, total)] = _fetch(connection, rows, query, ["int8", "numeric"])
     return Digest(count, int(total))
@@ -366,12 +366,12 @@ def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
 
 def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
     """Return the digest of each row of a range."""
-    return _digests(connection, rows, _where(rows, part))
+    return _query_digests(connection, rows, _where_clause(rows, part))
 
 
 def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
     """Return the digest of each existing row with one of these keys."""
-    return _digests(
+    return _query_digests(
         connection,
         rows,
         sql.SQL("JOIN {} AS k ON {}").format(
@@ -383,17 +383,19 @@ def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Dig
 def bucket_digests(connection: Connection, rows: Rows, buckets: Collection[Key] | None = None) -> Digests:
     """Return the digest of each of these buckets that has rows; None: of all. It reads the whole table."""
     query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
-    totals = _fetch(connection, rows, query.format(BUCKETS - 1, _row_digest(rows), rows.source), ["int8", "numeric"])
+    totals = _fetch(
+        connection, rows, query.format(BUCKETS - 1, _row_digest_sql(rows), rows.source), ["int8", "numeric"]
+    )
     digests: Digests = {(str(bucket),): int(total) for bucket, total in totals}
     return digests if buckets is None else {key: digests[key] for key in buckets if key in digests}
 
 
-def differing(left: Digests, right: Digests) -> set[Key]:
+def differing_keys(left: Digests, right: Digests) -> set[Key]:
     """Return the keys that only one gateway has, or whose rows differ."""
     return {key for key, _ in left.items() ^ right.items()}
 
 
-def _digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
+def _query_digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
     digests: Digests = {}
     for key, value in _fetch_digests(connection, rows, which):
         # A table that has lost its unique index may have a key twice.
@@ -403,17 +405,19 @@ def _digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests
 
 def _paged_digests(connection: Connection, rows: Rows, part: Range) -> Iterator[tuple[Key, int]]:
     """Yield the key and digest of each row of a range, however large it is."""
-    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(listed(rows.key("t")), CHUNK)
+    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(listed(rows.key("t")), CHUNK_ROWS)
     while True:
-        page = _fetch_digests(connection, rows, _where(rows, part) + order)
+        page = _fetch_digests(connection, rows, _where_clause(rows, part) + order)
         yield from page
-        if len(page) < CHUNK:
+        if len(page) < CHUNK_ROWS:
             return
         part = Range(page[-1][0], part.upto)
 
 
 def _fetch_digests(connection: Connection, rows: Rows, which: sql.Composed) -> list[tuple[Key, int]]:
-    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(_key_texts(rows), _row_digest(rows), rows.source, which)
+    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(
+        _key_texts_sql(rows), _row_digest_sql(rows), rows.source, which
+    )
     types = [*["text"] * len(rows.table.key), "int8"]
     return [(tuple(key), value) for *key, value in _fetch(connection, rows, query, types)]
 
@@ -426,19 +430,19 @@ def _fetch(connection: Connection, rows: Rows, query: sql.Composed, types: Seque
         return owners.of(rows.here.oid).fetch(query, types)
 
 
-def _where(rows: Rows, part: Range) -> sql.Composed:
-    return sql.SQL("WHERE {}").format(_in(rows, part))
+def _where_clause(rows: Rows, part: Range) -> sql.Composed:
+    return sql.SQL("WHERE {}").format(_range_condition(rows, part))
 
 
-def _row_digest(rows: Rows) -> sql.Composed:
+def _row_digest_sql(rows: Rows) -> sql.Composed:
     return sql.SQL("hashtextextended({}, 0)").format(row_text(rows.fields("t")))
 
 
-def _key_texts(rows: Rows) -> sql.Composed:
+def _key_texts_sql(rows: Rows) -> sql.Composed:
     return listed(map(text, rows.key("t")))
 
 
-def _in(rows: Rows, part: Range) -> sql.Composable:
+def _range_condition(rows: Rows, part: Range) -> sql.Composable:
     conditions = [
         rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
         for sign, bound in ((">", part.after), ("<=", part.upto))
@@ -447,7 +451,7 @@ def _in(rows: Rows, part: Range) -> sql.Composable:
     return sql.SQL(" AND ").join(conditions) if conditions else sql.SQL("true")
 
 
-def _expected(connection: Connection, table: SharedTable) -> int:
+def _estimate_rows(connection: Connection, table: SharedTable) -> int:
     oids = [relation.oid for relation in table.relations if not relation.partitioned]
     query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
     return int(fetch_one(connection, query, oids) or 0)

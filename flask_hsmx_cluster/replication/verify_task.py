@@ -30,10 +30,10 @@ SESSION_NAME: Final = "hsmx_cluster verify"
 #: A scheduled comparison rests this many times as long as it has worked.
 REST_FACTOR: Final = 3.0
 #: Keys shown of each table that differs.
-KEYS_SHOWN: Final = 20
+MAX_KEYS_SHOWN: Final = 20
 #: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
-KEY_CHARACTERS: Final = 80
-KEYS_BYTES: Final = 100_000
+MAX_KEY_CHARACTERS: Final = 80
+MAX_KEYS_BYTES: Final = 100_000
 #: Subject and remedy of a failed connection. The passive gateway compares, but both show the error.
 _ACTIVE: Final = (
     Sentence("Database of the active gateway"),
@@ -46,7 +46,7 @@ class _Superseded(Exception):
     """A request has replaced the comparison that was under way."""
 
 
-class Verifying(BackgroundTask[Comparison]):
+class ComparisonTask(BackgroundTask[Comparison]):
     """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago."""
 
     def __init__(self) -> None:
@@ -77,7 +77,10 @@ class Verifying(BackgroundTask[Comparison]):
                 repairs = self._state["mode"] == "repair"
                 self._superseded.clear()
             name = FOLLOWING if repairs else SESSION_NAME  # a promotion ends the sessions that may write
-            with _session(active, SESSION_NAME, *_ACTIVE) as source, _session(passive, name, *_PASSIVE) as copy:
+            with (
+                _open_session(active, SESSION_NAME, *_ACTIVE) as source,
+                _open_session(passive, name, *_PASSIVE) as copy,
+            ):
                 replicas = Replicas(source, copy, scope, passive_id)
                 return {"result": result_as_json(self._repair(replicas) if repairs else self._verify(replicas))}
 
@@ -135,7 +138,7 @@ class Verifying(BackgroundTask[Comparison]):
 
 
 @contextmanager
-def _session(open_database: Opener, name: str, subject: str, remedy: str) -> Iterator[Connection]:
+def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -> Iterator[Connection]:
     """Connect to one gateway's database. If that fails or breaks, say which one it was."""
     connection = None
     try:
@@ -150,9 +153,9 @@ def _session(open_database: Opener, name: str, subject: str, remedy: str) -> Ite
 def result_as_json(result: VerifyResult) -> ComparisonResult:
     """Return a result in a form that fits into a message between the gateways."""
     tables: list[TableComparison] = []
-    bytes_left = KEYS_BYTES
+    bytes_left = MAX_KEYS_BYTES
     for table in result.tables:
-        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in table.differing[:KEYS_SHOWN]]
+        keys = [[str(part)[:MAX_KEY_CHARACTERS] for part in key] for key in table.differing[:MAX_KEYS_SHOWN]]
         while keys and len(json.dumps(keys)) > bytes_left:
             keys.pop()
         bytes_left -= len(json.dumps(keys)) if keys else 0

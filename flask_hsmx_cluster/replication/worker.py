@@ -17,7 +17,7 @@ from ..worker import AgentSocket, Answer, WorkerDispatcher, sockets_to_agent
 from .connections import failures
 from .inspection import DatabaseInspector
 from .replicator import Replicator
-from .task import explained
+from .task import explain_error
 from .worker_api import LeaveCluster, SetConfig
 
 log = logging.getLogger(__name__)
@@ -68,7 +68,7 @@ class ReplicatorDispatcher(WorkerDispatcher):
         return reply
 
     def explain(self, error: Exception) -> ClusterError:
-        return explained(error)
+        return explain_error(error)
 
 
 class ReplicationWorker:
@@ -115,7 +115,7 @@ class ReplicationWorker:
         while self._dispatcher.active.wait():
             time.sleep(FOLLOWER_REPORT_INTERVAL_S)
             try:
-                follower = self._replicator.watch.look()
+                follower = self._replicator.follower_monitor.poll()
                 follower["lag_bytes"] = max(follower["lag_bytes"], self._replicator.outgoing.lag_bytes)
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)

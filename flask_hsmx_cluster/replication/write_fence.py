@@ -20,20 +20,20 @@ from . import owner_rights, table_checks
 from .catalog import Relation, SharedTable
 from .connections import Connection, failures, table
 from .names import SEQUENCE_TRIGGER
-from .schema import COMMIT_CHECK, SERVER
+from .schema import COMMIT_CHECK, SERVER_RUN_SQL
 from .scope import Scope
 
 #: The trigger on every guarded table.
 TRIGGER = "hsmx_cluster_guard"
 
 # The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun again.
-GRANT = f"""
+GRANT_LEASE_SQL = f"""
 WITH granted AS (
     INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
     ON CONFLICT (single) DO UPDATE
     SET term = excluded.term, until_cs = excluded.until_cs, server_started = excluded.server_started
     RETURNING until_cs)
-SELECT setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.lease_server', {SERVER}),
+SELECT setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.lease_server', {SERVER_RUN_SQL}),
     setval('hsmx_cluster.lease_until_cs', until_cs), setval('hsmx_cluster.brake_until_cs', 0),
     setval('hsmx_cluster.unhindered', 1)
 FROM granted""".encode()
@@ -68,7 +68,7 @@ WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND 
 
 def grant(connection: Connection, term: int, until_s: float) -> None:
     """Let this gateway write shared data until that boot time, s."""
-    connection.execute(GRANT, (term, int(until_s * 100)), prepare=True)
+    connection.execute(GRANT_LEASE_SQL, (term, int(until_s * 100)), prepare=True)
 
 
 def renew(connection: Connection, term: int, until_s: float) -> bool:
@@ -141,7 +141,7 @@ class _Trigger:
             sql.Identifier("hsmx_cluster", self.function),
             sql.Literal(self.rows) if self.rows else sql.SQL(""),
         )
-        return owner_rights.row_trigger(table(self.schema, self.table), creation) if self.kind & _ROW else creation
+        return owner_rights.row_trigger_sql(table(self.schema, self.table), creation) if self.kind & _ROW else creation
 
 
 def arm(connection: Connection, scope: Scope) -> None:
@@ -152,18 +152,20 @@ def arm(connection: Connection, scope: Scope) -> None:
     :raises DatabaseFailure: a table is not ours to guard.
     """
     with failures(Sentence("Write protection cannot be installed on the shared tables")), connection.transaction():
-        wanted = list(_wanted(connection, scope))
-        found = {trigger.place: trigger for trigger in _found(connection)}
-        _drop(connection, set(found) - {trigger.place for trigger in wanted})
+        wanted = list(_required_triggers(connection, scope))
+        existing = {trigger.place: trigger for trigger in _existing_triggers(connection)}
+        _drop(connection, set(existing) - {trigger.place for trigger in wanted})
         for trigger in wanted:
-            if found.get(trigger.place) != trigger:
+            if existing.get(trigger.place) != trigger:
                 connection.execute(trigger.make())
 
 
-def unprotected(connection: Connection, scope: Scope) -> list[str]:
+def unprotected_tables(connection: Connection, scope: Scope) -> list[str]:
     """Return the shared tables and partitions whose guard is missing or wrong."""
-    found = set(_found(connection))
-    return sorted({f"{guard.schema}.{guard.table}" for guard in _wanted(connection, scope) if guard not in found})
+    existing = set(_existing_triggers(connection))
+    return sorted(
+        {f"{guard.schema}.{guard.table}" for guard in _required_triggers(connection, scope) if guard not in existing}
+    )
 
 
 def restore_commit_check(connection: Connection) -> bool:
@@ -178,10 +180,10 @@ def restore_commit_check(connection: Connection) -> bool:
 
 def disarm(connection: Connection) -> None:
     """Remove the guard from every table."""
-    _drop(connection, {trigger.place for trigger in _found(connection)})
+    _drop(connection, {trigger.place for trigger in _existing_triggers(connection)})
 
 
-def _found(connection: Connection) -> Iterator[_Trigger]:
+def _existing_triggers(connection: Connection) -> Iterator[_Trigger]:
     found = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
     for schema, name, trigger, function, kind, columns, rows in found:
         yield _Trigger(schema, name, trigger, function, kind, tuple(sorted(columns)), rows)
@@ -192,18 +194,18 @@ def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> Non
         connection.execute(sql.SQL("DROP TRIGGER {} ON {}").format(sql.Identifier(trigger), table(schema, name)))
 
 
-def _wanted(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
+def _required_triggers(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
     tables = table_checks.tables_of(connection, scope)
     guarded = [relation.oid for shared in tables for relation in shared.relations]
     heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
     for shared in tables:
         for relation in shared.relations:
-            yield from _triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
+            yield from _table_triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
         if shared.partitioned and not shared.rows:
-            yield from _truncated_whole(shared)
+            yield from _partition_truncate_triggers(shared)
 
 
-def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
+def _table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
     """Yield the triggers of a table, or one of its partitions.
 
     :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
@@ -221,7 +223,7 @@ def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_T
         yield _Trigger(*place, f"{TRIGGER}_truncate_rows", "delete_rows", _BEFORE | _TRUNCATE)
 
 
-def _truncated_whole(shared: SharedTable) -> Iterator[_Trigger]:
+def _partition_truncate_triggers(shared: SharedTable) -> Iterator[_Trigger]:
     """Yield the triggers that refuse to truncate single partitions: PostgreSQL publishes only a whole TRUNCATE.
 
     The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, stream
-from flask_hsmx_cluster.replication.rejoin import Rejoined, rejoin
+from flask_hsmx_cluster.replication.rejoin import RejoinResult, rejoin
 from flask_hsmx_cluster.replication.scope import Scope, TableScope, mirror_trigger_sql
 from flask_hsmx_cluster.replication.sequences import Sequences
 from flask_hsmx_cluster.replication.verify import VerifyResult, verify
@@ -131,10 +131,10 @@ class TwoGateways:
         """Let a gateway take over, whatever the other one does."""
         self.term += 1
         fork = promotion.promote(new.connection, Sequences(new.connection, self.scope), self.term, 1e9)
-        promotion.settle(new.connection, self.scope, old.id)
+        promotion.complete_promotion(new.connection, self.scope, old.id)
         return fork
 
-    def rejoin(self, own: Gateway, active: Gateway, fork: Fork, **parameters: Any) -> Rejoined:
+    def rejoin(self, own: Gateway, active: Gateway, fork: Fork, **parameters: Any) -> RejoinResult:
         access.grant_shared(active.connection)
         with connect(active.server.dsn) as peer:
             peer.execute(f"SET ROLE {PEER_ROLE}")

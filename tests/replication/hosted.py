@@ -53,7 +53,7 @@ class Hosted(TwoGateways):
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
         fork = super().promote(new, old)
-        timelines.number(new.connection, new.id)
+        timelines.assign_incarnation(new.connection, new.id)
         return fork
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:

@@ -84,7 +84,7 @@ class Side:
 
     def promote(self, term: int, lease_s: float = 1000) -> Fork:
         fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
-        timelines.number(self.connection, self.node_id)
+        timelines.assign_incarnation(self.connection, self.node_id)
         return fork
 
     def follow(self, active: Side, role: str = FOLLOWER) -> None:
@@ -112,8 +112,8 @@ class Side:
 
     def tend_active(self) -> None:
         """Do once what the agent does every second while this gateway is active."""
-        promotion.settle(self.connection, self.scope, self.peer_id)
-        self.sequences.tell(self.connection)
+        promotion.complete_promotion(self.connection, self.scope, self.peer_id)
+        self.sequences.publish_positions(self.connection)
 
     def tend_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
@@ -123,5 +123,5 @@ class Side:
 
     def wait_for(self, active: Side) -> None:
         """Wait until everything that the active one has written is applied here."""
-        if not promotion.confirmed(active.connection, active.slot, TIMEOUT_S):
+        if not promotion.wait_for_confirmation(active.connection, active.slot, TIMEOUT_S):
             raise TimeoutError("not confirmed")

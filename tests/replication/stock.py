@@ -17,7 +17,7 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.access import (
-    checked_addresses,
+    parse_addresses,
     peer_dsn,
 )
 from flask_hsmx_cluster.replication.config import Credentials
@@ -69,7 +69,7 @@ def prepared(servers_directory: Path) -> Iterator[Ready]:
             connection.execute("ALTER SYSTEM SET log_statement = 'all'")
             connection.execute("ALTER SYSTEM SET log_min_duration_statement = 0")
             connection.execute("SELECT pg_reload_conf()")
-            before = [finding.key for finding in check(connection, listen=checked_addresses(LINKS))]
+            before = [finding.key for finding in check(connection, listen=parse_addresses(LINKS))]
         with server.connect() as connection:
             first = prepare(connection, LINKS)
             again = prepare(connection, LINKS, first.credentials)

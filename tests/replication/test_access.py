@@ -12,10 +12,10 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.access import (
+    admitted_addresses,
     drop_access,
     grant_shared,
     pin_certificate,
-    present_access,
     set_access,
 )
 from flask_hsmx_cluster.replication.names import APPLY_ROLE, PUBLICATION
@@ -94,7 +94,7 @@ def test_nobody_else_comes_in_as_the_peer(
 
 def test_without_pairing_the_peers_role_comes_in_nowhere(ready: Ready, pinned: Path) -> None:
     with ready.server.connect() as connection:
-        assert present_access(connection) == ()
+        assert admitted_addresses(connection) == ()
     assert "pg_hba.conf rejects" in refused(ready.dsn(pinned))
 
 

@@ -10,9 +10,9 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.access import (
     MAX_ADDRESSES,
-    checked_database,
     drop_access,
     set_access,
+    validate_database_name,
 )
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare import prepare
@@ -109,7 +109,7 @@ def test_hostile_addresses_are_refused(
 @pytest.mark.parametrize("name", ['a"b', "a\nb", "/.*", "@file", "+all", "a\\", "x" * 64, "", "a,b", "a#b"])
 def test_hostile_names_of_databases_are_refused(name: str) -> None:
     with pytest.raises(RequestRefused):
-        checked_database(name)
+        validate_database_name(name)
 
 
 @pytest.mark.parametrize("name", ["all", "replication", "sameuser", "Gäste", "a b-c.d"])

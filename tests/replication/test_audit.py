@@ -174,7 +174,7 @@ def test_a_setting_of_a_role_with_inherited_rights_blocks_only_if_the_host_uses_
     gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
 ) -> None:
     gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
-    findings = list(drift.writes_hindered(gateway.replicator.connection(), host_role))
+    findings = list(drift.check_write_settings(gateway.replicator.connection(), host_role))
     gateway.execute("REVOKE firmware FROM reports; ALTER ROLE reports RESET ALL")
     assert [finding.blocking for finding in findings] == blocking
 

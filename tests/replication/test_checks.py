@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication import checks, schema, subscriptions, table_checks, write_fence
-from flask_hsmx_cluster.replication.catalog import SchemaMismatch, published
+from flask_hsmx_cluster.replication.catalog import SchemaMismatch, published_tables
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.preflight import DatabaseFacts
@@ -42,12 +42,12 @@ def compared(gateways: TwoGateways) -> list[Finding]:
 
 
 def require_same(gateways: TwoGateways) -> None:
-    checks.require_same(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
+    checks.require_compatible_schema(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
 
 
 def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
     checked = checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
-    return checks.look(gateway.connection, checked, None)
+    return checks.check_database(gateway.connection, checked, None)
 
 
 def keys(findings: list[Finding]) -> set[str]:
@@ -170,13 +170,13 @@ def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     wait_for(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
-    subscribed = subscriptions.subscribed
+    subscribed = subscriptions.subscribed_tables
 
     def after_leaving(*arguments: Any) -> dict[tuple[str, str], bool]:
         subscriptions.forget_subscriptions(gateways.b.connection)
         return subscribed(*arguments)
 
-    monkeypatch.setattr(subscriptions, "subscribed", after_leaving)
+    monkeypatch.setattr(subscriptions, "subscribed_tables", after_leaving)
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(1,)]
 
@@ -316,11 +316,11 @@ def test_the_log_kept_for_an_absent_gateway_is_measured(gateways: TwoGateways) -
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     looking = checks.CheckedGateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
     wait_for(lambda: fetch_one(here.connection, "SHOW max_slot_wal_keep_size") == "64MB")
-    assert not {"wal_kept"} & keys(checks.look(here.connection, looking, None).findings)
+    assert not {"wal_kept"} & keys(checks.check_database(here.connection, looking, None).findings)
     for _ in range(3):
         here.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
         here.execute("SELECT pg_switch_wal()")
-    assert "wal_kept" in keys(checks.look(here.connection, looking, None).findings)
+    assert "wal_kept" in keys(checks.check_database(here.connection, looking, None).findings)
 
 
 def test_a_disk_that_is_nearly_full(parts: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -415,8 +415,8 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         state = checked()
         assert not state["renew"]
         assert "table_missing" not in {finding["key"] for finding in state["findings"]}
-        assert {one.table for one in published(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])} == {
-            "bill"
-        }
+        assert {
+            one.table for one in published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
+        } == {"bill"}
         assert checks.unprotected(connection, declared) == []
         replicator.close()

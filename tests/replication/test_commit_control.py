@@ -57,14 +57,14 @@ class Sale(threading.Thread):
     def __init__(self, side: Side, number: int) -> None:
         super().__init__(daemon=True)
         self._side = side
-        self._number = number
+        self._assign_incarnation = number
         self._acknowledged = False
         self.start()
 
     def run(self) -> None:
         try:
             with self._side.server.connect() as connection:
-                connection.execute("INSERT INTO voucher VALUES (%s)", (self._number,))
+                connection.execute("INSERT INTO voucher VALUES (%s)", (self._assign_incarnation,))
                 self._acknowledged = True
         except psycopg.OperationalError:
             pass
@@ -186,8 +186,8 @@ def test_a_changed_name_is_reported_and_put_back(site: Site, change: str) -> Non
     site.reports.clear()
     site.active.connection.execute(f"ALTER SYSTEM {change}".encode())
     site.active.connection.execute("SELECT pg_reload_conf()")
-    wait_until(lambda: site.replicator.watch.look() and False in site.reports and site.reports[-1])
-    assert commit_mode.names(site.active.connection) == (SUBSCRIPTION, SUBSCRIPTION)
+    wait_until(lambda: site.replicator.follower_monitor.poll() and False in site.reports and site.reports[-1])
+    assert commit_mode.read_standby_names(site.active.connection) == (SUBSCRIPTION, SUBSCRIPTION)
 
 
 @pytest.mark.thorough

@@ -65,7 +65,7 @@ def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[
 def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeypatch: pytest.MonkeyPatch) -> None:
     """In an asynchronous pair it asked twenty times a second whether they had."""
     a, b = sides
-    monkeypatch.setattr(commit_mode, "LOOK_SELDOM_S", 3600.0)
+    monkeypatch.setattr(commit_mode, "SLOW_POLL_INTERVAL_S", 3600.0)
     flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     a.be_synchronous()
@@ -110,14 +110,14 @@ def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side
 
         def caught_up() -> bool:
             time.sleep(0.2)  # as often as the replicator looks
-            return bool(replicator.watch.look()["caught_up"])
+            return bool(replicator.follower_monitor.poll()["caught_up"])
 
         wait_until(caught_up)
         a.be_synchronous()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 1000)
         assert flushes(b) == "on"
-    assert promotion.confirmed(a.connection, a.slot, 10)
+    assert promotion.wait_for_confirmation(a.connection, a.slot, 10)
     assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == len(writers.acknowledged)
     replicator.close()
 
@@ -131,5 +131,5 @@ def test_where_nobody_waits_for_a_flush_a_hand_over_does_not_either(sides: tuple
     wait_until(lambda: flushes(b) == "off")
     for number in range(20):
         a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))
-    assert promotion.confirmed(a.connection, a.slot, 5)
+    assert promotion.wait_for_confirmation(a.connection, a.slot, 5)
     assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 20

@@ -202,7 +202,7 @@ def test_a_lease_of_before_the_throttle_was_known_goes_on(active: Side) -> None:
     with client(active) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
     replicator = replicator_of(active)
-    replicator.watch.look()
+    replicator.follower_monitor.poll()
     assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
     replicator.close()
 
@@ -222,7 +222,7 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     delays: list[int] = []
 
     def caught_up() -> bool:
-        found = replicator.watch.look()
+        found = replicator.follower_monitor.poll()
         delays.append(found["brake_ms"])
         return bool(found["caught_up"])
 
@@ -238,8 +238,8 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
         active.be_synchronous()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 100)
-        assert replicator.watch.look()["brake_ms"] == 0, "they go at its pace now"
-    assert promotion.confirmed(active.connection, active.slot, 30)
+        assert replicator.follower_monitor.poll()["brake_ms"] == 0, "they go at its pace now"
+    assert promotion.wait_for_confirmation(active.connection, active.slot, 30)
     assert len(rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
     replicator.close()
 
@@ -255,7 +255,7 @@ def test_where_commits_are_never_to_wait_nobody_is_slowed_either(sides: tuple[Si
         def slows() -> bool:
             writer.execute("INSERT INTO t (v) VALUES ('x')")
             for synchronous, replicator in replicators.items():
-                delays[synchronous].add(replicator.watch.look()["brake_ms"])
+                delays[synchronous].add(replicator.follower_monitor.poll()["brake_ms"])
             return bool(max(delays[True]))
 
         wait_until(slows)

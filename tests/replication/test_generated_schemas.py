@@ -104,7 +104,7 @@ def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
         a = both.a
         b = both.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
-        assert subscriptions.adjustments(a.connection, both.scope) == []
+        assert subscriptions.pending_statements(a.connection, both.scope) == []
         subscriptions.forget_subscriptions(b.connection)
         both.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         both.first_copy(b, a)

@@ -95,7 +95,7 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
     with pytest.raises(errors.ReadOnlySqlTransaction):
         both.app(both.b, "DELETE FROM p2")
     assert not checks.unprotected(both.b.connection, both.scope)
-    assert not subscriptions.adjustments(both.b.connection, both.scope)
+    assert not subscriptions.pending_statements(both.b.connection, both.scope)
 
 
 def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
@@ -113,7 +113,7 @@ def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> N
         both.app(both.b, f"ALTER TABLE t {step}")
         both.app(both.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
         both.arrives("SELECT v FROM t", [(number,)])
-        assert not subscriptions.adjustments(both.a.connection, both.scope)
+        assert not subscriptions.pending_statements(both.a.connection, both.scope)
     schema.remove(both.a.connection)
     assert both.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 
@@ -384,7 +384,9 @@ def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
     both.renew(shared("t", "bill"))
     checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
     wait_for(lambda: "bill_id_check" in checks.last_failure(both.b.connection))
-    found = checks.look(both.b.connection, checks.CheckedGateway(both.scope, both.scope, "b", "a", both.a.id), None)
+    found = checks.check_database(
+        both.b.connection, checks.CheckedGateway(both.scope, both.scope, "b", "a", both.a.id), None
+    )
     assert "table_copying" in {finding.key for finding in found.findings}
 
 
@@ -409,7 +411,7 @@ def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, c
         f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
         f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}"
     )
-    Sequences(both.a.connection, both.scope).tell(both.a.connection)
+    Sequences(both.a.connection, both.scope).publish_positions(both.a.connection)
     both.app(both.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
     both.arrives("SELECT count(*) FROM t", [(drawn,)])
     both.promote(both.b, both.a)

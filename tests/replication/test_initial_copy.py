@@ -164,7 +164,7 @@ def test_leaving_after_an_interruption_leaves_whole_indexes(two: TwoGateways, mo
         with pytest.raises(OSError, match="interrupted"):
             copy(two)
     assert fetch_one(two.b.connection, NOT_READY) > 0
-    follow.repair(two.b.connection, lambda: connect(two.b.server.dsn))
+    follow.rebuild_indexes(two.b.connection, lambda: connect(two.b.server.dsn))
     assert fetch_one(two.b.connection, NOT_READY) == 0
 
 

@@ -287,7 +287,7 @@ def test_a_view_that_takes_the_name_of_a_sequence_is_read_by_the_owner(database:
     database.app("""ALTER SEQUENCE s_id_seq RENAME TO former;
                     CREATE VIEW s_id_seq AS SELECT spy('view')::int8 AS last_value, true AS is_called""")
     spied = Spied(pair)
-    sequences.tell(database.agent)
+    sequences.publish_positions(database.agent)
     assert spied.kinds() == {"view"}
 
 
@@ -301,7 +301,7 @@ def test_a_new_partition_gets_no_text_of_a_trigger_that_is_named_like_the_guard(
         CREATE TRIGGER hsmx_cluster_guard_own AFTER INSERT ON usage WHEN ('{1}'::part[] IS NULL)
             EXECUTE FUNCTION spy_trigger(' ON public.usage FOR ');
         CREATE TABLE "'); SELECT public.note($$text$$); --" PARTITION OF usage FOR VALUES IN (1)""")
-    assert write_fence.unprotected(database.agent, scope) == []
+    assert write_fence.unprotected_tables(database.agent, scope) == []
 
 
 @pytest.mark.thorough

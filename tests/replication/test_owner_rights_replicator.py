@@ -30,7 +30,7 @@ LINK = TableScope("public", "link", "shared", mirrored=(("own", "peer"),))
 
 
 def test_no_kind_of_host_code_runs_as_superuser(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "QUIET", "")  # the spies write to the log
+    monkeypatch.setattr(connections, "QUIET_OPTIONS", "")  # the spies write to the log
     spied = Spied(pair, peer_role=FOLLOWER)
     history = Migrations(
         tmp_path,

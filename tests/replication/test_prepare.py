@@ -12,8 +12,8 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.replication.access import (
-    checked_addresses,
-    present_access,
+    admitted_addresses,
+    parse_addresses,
 )
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
@@ -41,7 +41,7 @@ def test_a_stock_server_becomes_ready(ready: Ready) -> None:
     assert {f"role {AGENT_ROLE}", f"role {PEER_ROLE}", "pg_hba.conf", "ssl", "max_slot_wal_keep_size"} <= set(changed)
     assert ready.first.restart
     with ready.server.connect() as connection:
-        assert check(connection, listen=checked_addresses(LINKS)) == []
+        assert check(connection, listen=parse_addresses(LINKS)) == []
 
 
 def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Ready) -> None:
@@ -94,7 +94,7 @@ def test_preparing_mends_what_was_broken_and_keeps_the_peers_addresses(
             f"wal_sender_timeout of the role {PEER_ROLE}",
         }
         assert {change.what for change in done.changes} == mended
-        assert present_access(connection) == checked_addresses(PEER)
+        assert admitted_addresses(connection) == parse_addresses(PEER)
         assert check(connection) == []
 
 

@@ -82,7 +82,7 @@ def test_the_slots_begin_where_the_term_began_although_the_promotion_did_not_wai
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")
     b.connection.execute("SELECT pg_reload_conf()")
     fork = b.promote(2)
-    assert promotion.settle(b.connection, b.scope, b.peer_id)
+    assert promotion.complete_promotion(b.connection, b.scope, b.peer_id)
     behind = "SELECT slot_name FROM pg_replication_slots WHERE confirmed_flush_lsn < %s::pg_lsn"
     assert not b.connection.execute(behind.encode(), (fork.own_lsn,)).fetchall()
 
@@ -96,7 +96,7 @@ def test_the_writes_of_a_term_that_was_never_settled_reach_the_peer(following: t
     b.connection.execute("INSERT INTO t (v) VALUES ('short term')")
     promotion.demote(b.connection, 5.0)
     b.promote(4)
-    assert promotion.settle(b.connection, b.scope, b.peer_id)
+    assert promotion.complete_promotion(b.connection, b.scope, b.peer_id)
     a.follow(b)
     a.wait_for(b)
     assert rows(a, "SELECT v FROM t ORDER BY id") == [("first term",), ("short term",)]
@@ -267,7 +267,7 @@ def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
     for thread in waiting:
         thread.join()
     assert [outcome for outcome in outcomes if not isinstance(outcome, psycopg.OperationalError)] == []
-    assert commit_mode.name(a.connection) == ""
+    assert commit_mode.configured_standby_name(a.connection) == ""
 
 
 def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following: tuple[Side, Side]) -> None:
@@ -287,13 +287,13 @@ def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following
 def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[Side, Side]) -> None:
     a, b = following
     a.be_synchronous()
-    assert commit_mode.name(b.connection) == ""
+    assert commit_mode.configured_standby_name(b.connection) == ""
     draw(a)
     turn_round(a, b, 2)
-    assert commit_mode.name(a.connection) == ""
+    assert commit_mode.configured_standby_name(a.connection) == ""
     b.be_synchronous()
     draw(b)
-    assert commit_mode.name(a.connection) == ""
+    assert commit_mode.configured_standby_name(a.connection) == ""
 
 
 # Together ------------------------------------------------------------------------------------------------------------

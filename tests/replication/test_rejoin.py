@@ -24,7 +24,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.row_resync import Replacement
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.subscriptions import slot_of
-from flask_hsmx_cluster.replication.timelines import went_back
+from flask_hsmx_cluster.replication.timelines import detect_older_publisher
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -206,14 +206,14 @@ def test_truncate_replaces_the_whole_table(two: TwoGateways, lost: str, written:
 
 
 CRASHES: list[tuple[object, str]] = [
-    (rejoin_module._Rejoin, "_quarantine"),
+    (rejoin_module._Rejoin, "_quarantine_own_writes"),
     (rejoin_module._Rejoin, "_subscribe"),
     (Replacement, "add_dirty"),
     (Replacement, "fetch"),
     (Replacement, "keep_bases"),
     (Replacement, "apply"),
     (rejoin_module._Rejoin, "_replace"),
-    (rejoin_module._Rejoin, "_join"),
+    (rejoin_module._Rejoin, "_resync_stream"),
     (rejoin_module._Rejoin, "_reset_own_slots"),
 ]
 
@@ -248,7 +248,7 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("the power fails")
 
 
-@pytest.mark.parametrize("place", ["_subscribe", "_join"])
+@pytest.mark.parametrize("place", ["_subscribe", "_resync_stream"])
 def test_a_gateway_that_was_promoted_amid_its_rejoin_is_compared_with(
     two: TwoGateways, place: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -408,14 +408,14 @@ def test_a_gateway_that_went_back_in_time_is_compared(two: TwoGateways) -> None:
     two.a.execute("DELETE FROM voucher WHERE id = 7")
     two.a.execute("UPDATE hsmx_cluster.incarnation SET incarnation = gen_random_uuid()")
     two.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
-    assert "start number 1" in went_back(two.a.connection, two.a.id, fork.lsn, two.b.connection)
+    assert "start number 1" in detect_older_publisher(two.a.connection, two.a.id, fork.lsn, two.b.connection)
     rejoined = two.rejoin(two.a, two.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "went back in time" in rejoined.reasons[0]
     together(two)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
-    assert went_back(two.b.connection, two.b.id, "0/0", two.a.connection) == ""
-    assert "ends at" in went_back(two.b.connection, two.b.id, "FFFFFFFF/0", two.a.connection)
+    assert detect_older_publisher(two.b.connection, two.b.id, "0/0", two.a.connection) == ""
+    assert "ends at" in detect_older_publisher(two.b.connection, two.b.id, "FFFFFFFF/0", two.a.connection)
 
 
 def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(two: TwoGateways) -> None:

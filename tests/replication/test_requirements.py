@@ -6,7 +6,7 @@ from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import connect
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.requirements import not_listening
+from flask_hsmx_cluster.replication.requirements import check_listening
 from flask_hsmx_cluster.replication.scope import Scope
 
 from .conftest import Pair
@@ -16,7 +16,7 @@ LATER = "127.0.0.77"
 
 def why(pair: Pair, *addresses: str) -> list[str]:
     with connect(pair.a.dsn) as connection:
-        return [f"{one.text} {one.remedy}" for one in not_listening(connection, addresses)]
+        return [f"{one.text} {one.remedy}" for one in check_listening(connection, addresses)]
 
 
 def test_the_cause_is_told_for_each_address_without_a_socket(pair: Pair) -> None:

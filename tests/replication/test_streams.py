@@ -104,8 +104,8 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(bot
         wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
         assert monitor.lag_bytes > 0
-        assert not promotion.confirmed(both.a.connection, slot, 0.05, bulk_slot)
-    assert promotion.confirmed(both.a.connection, slot, 30, bulk_slot)
+        assert not promotion.wait_for_confirmation(both.a.connection, slot, 0.05, bulk_slot)
+    assert promotion.wait_for_confirmation(both.a.connection, slot, 30, bulk_slot)
     assert both.b.execute("SELECT id FROM log") == [(1,)]
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
@@ -158,9 +158,9 @@ def test_a_row_that_enters_a_filter_arrives_with_its_long_values(both: Hosted) -
 )
 def test_the_trigger_for_long_values_is_put_back(both: Hosted, statement: str) -> None:
     both.a.execute(statement)
-    assert len(subscriptions.adjustments(both.a.connection, both.scope)) == 1
+    assert len(subscriptions.pending_statements(both.a.connection, both.scope)) == 1
     both.renew(SCOPE)
-    assert subscriptions.adjustments(both.a.connection, both.scope) == []
+    assert subscriptions.pending_statements(both.a.connection, both.scope) == []
 
 
 def test_a_leftover_trigger_for_long_values_stops_no_update(both: Hosted) -> None:
@@ -256,9 +256,9 @@ def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
     both.a.execute(change.format(publication))
     both.app(both.a, WRITES)
     both.a.execute(undo.format(publication))
-    assert publication_checks.altered(both.a.connection) == [publication]
+    assert publication_checks.altered_publications(both.a.connection) == [publication]
     both.renew(SCOPE)
-    assert publication_checks.altered(both.a.connection) == []
+    assert publication_checks.altered_publications(both.a.connection) == []
     ways = both.rejoin(both.b, both.a, fork_of(both.a)).ways
     compared = SUBSCRIPTION_BULK if publication == "hsmx_cluster_bulk" else SUBSCRIPTION
     assert [name for name, way in ways.items() if way == "compare"] == [compared]
@@ -284,7 +284,7 @@ def test_migrations_are_no_change_of_the_publications(both: Hosted) -> None:
     both.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
     both.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
     both.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
-    assert publication_checks.altered(both.a.connection) == []
+    assert publication_checks.altered_publications(both.a.connection) == []
 
 
 @pytest.mark.parametrize("downgraded", [True, False])
@@ -306,7 +306,7 @@ def test_a_migration_hides_no_change_of_a_publication(both: Hosted) -> None:
     both.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
     both.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
     both.migrate("ALTER TABLE route ADD note text")
-    assert publication_checks.altered(both.a.connection) == ["hsmx_cluster_rows"]
+    assert publication_checks.altered_publications(both.a.connection) == ["hsmx_cluster_rows"]
 
 
 @pytest.mark.parametrize(

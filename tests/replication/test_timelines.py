@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.timelines import went_back
+from flask_hsmx_cluster.replication.timelines import detect_older_publisher
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways, wait_for
@@ -73,7 +73,7 @@ def revert_passive(two: TwoGateways) -> None:
             )
         )
 
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     two.settle(two.a, two.b)
     put_back(two.b, confirmed)
     two.a.execute("INSERT INTO voucher VALUES (2, 'later')")
@@ -120,7 +120,9 @@ def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: p
     replicator._setup = ReplicatorConfig(
         two.a.server.dsn, two.a.id, PeerDatabase(two.b.id, (), 0, "", "", "1234", "", ""), two.scope
     )
-    assert not any(replicator.watch.look()["caught_up"] for _ in range(3)), "its commits would wait for nothing"
+    assert not any(replicator.follower_monitor.poll()["caught_up"] for _ in range(3)), (
+        "its commits would wait for nothing"
+    )
     replicator.close()
 
     flush_control_of_b(two)._run()
@@ -143,12 +145,12 @@ def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: p
 
 def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGateways) -> None:
     """The active gateway's disk was put back while it was active, and clients wrote on at once."""
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     revert(two)
-    timelines.number(two.a.connection, two.a.id)  # as its replicator does before anybody may write
+    timelines.assign_incarnation(two.a.connection, two.a.id)  # as its replicator does before anybody may write
     (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
     grow_past(two.a, position)
-    assert "it restarted at" in went_back(two.a.connection, two.a.id, position, two.b.connection)
+    assert "it restarted at" in detect_older_publisher(two.a.connection, two.a.id, position, two.b.connection)
     flush_control_of_b(two)._run()
     assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
     fork = two.promote(two.a, two.b)
@@ -156,12 +158,12 @@ def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGatew
     assert len(two.b.quarantine()) == 500, "what both had confirmed is kept"
     two.settle(two.a, two.b)
     assert two.verify(two.a, two.b).equal
-    assert went_back(two.a.connection, two.a.id, position, two.b.connection) == ""
+    assert detect_older_publisher(two.a.connection, two.a.id, position, two.b.connection) == ""
 
 
 def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_it_logs(two: TwoGateways) -> None:
     """The other one has taken over meanwhile: it has all, and the older one must fetch what its disk has lost."""
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     revert(two)
     timelines.begin(two.a.connection)
     two.a.execute("DELETE FROM voucher WHERE id = 1000")
@@ -176,7 +178,7 @@ def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_i
 
 
 def test_a_server_that_only_crashed_has_not_gone_back(two: TwoGateways) -> None:
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     two.a.execute("INSERT INTO voucher VALUES (1, 'one')")
     two.settle(two.a, two.b)
     two.a.connection.close()
@@ -184,14 +186,14 @@ def test_a_server_that_only_crashed_has_not_gone_back(two: TwoGateways) -> None:
     two.a.server.start()
     two.a.connection = connect(two.a.server.dsn)
     (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
-    assert timelines.returned_older(two.a.connection, position) == ""
-    assert went_back(two.a.connection, two.a.id, position, two.b.connection) == ""
-    timelines.number(two.a.connection, two.a.id)
+    assert timelines.detect_older_former_active(two.a.connection, position) == ""
+    assert detect_older_publisher(two.a.connection, two.a.id, position, two.b.connection) == ""
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     two.a.execute("INSERT INTO voucher VALUES (2, 'two')")
     two.settle(two.a, two.b)
     (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
-    assert went_back(two.a.connection, two.a.id, position, two.b.connection) == ""
-    assert timelines.returned_older(two.a.connection, position) == ""
+    assert detect_older_publisher(two.a.connection, two.a.id, position, two.b.connection) == ""
+    assert timelines.detect_older_former_active(two.a.connection, position) == ""
 
 
 @pytest.mark.parametrize("late", [False, True])
@@ -218,7 +220,7 @@ def test_a_gateway_that_was_put_back_and_became_active_is_compared_with(two: Two
     fork = two.promote(two.b, two.a)
     grow_past(two.b, fetch_one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
     two.b.restart()
-    timelines.number(two.b.connection, two.b.id)
+    timelines.assign_incarnation(two.b.connection, two.b.id)
     rejoined = two.rejoin(two.a, two.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "active gateway's database went back" in rejoined.reasons[0]
@@ -234,7 +236,7 @@ def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
 ) -> None:
     """What proved that one of them had gone back was gone, and they differed for good."""
     if put_back == "active":
-        timelines.number(two.a.connection, two.a.id)
+        timelines.assign_incarnation(two.a.connection, two.a.id)
         revert(two)
     else:
         revert_passive(two)
@@ -251,12 +253,12 @@ def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
 
 
 def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(two: TwoGateways) -> None:
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     for number, end in enumerate((two.b.server.stop, two.b.server.kill, two.a.server.kill)):
         assert may_follow(two)
         two.a.execute("INSERT INTO voucher VALUES (%s)", number)
         two.settle(two.a, two.b)
-        timelines.note(two.b.connection, two.a.connection)
+        timelines.record_position(two.b.connection, two.a.connection)
         assert may_follow(two), "it reached the other one anew"
         gateway = two.a if end == two.a.server.kill else two.b
         gateway.connection.close()
@@ -264,20 +266,20 @@ def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(two: TwoGat
         gateway.server.start()
         gateway.connection = connect(gateway.server.dsn)
         timelines.begin(gateway.connection)
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     assert may_follow(two)
     fork = two.promote(two.b, two.a)
-    timelines.number(two.b.connection, two.b.id)
+    timelines.assign_incarnation(two.b.connection, two.b.id)
     two.b.restart()
     assert two.rejoin(two.a, two.b, fork).reasons == ()
 
 
 def test_the_other_gateway_may_note_how_far_it_has_come_and_nothing_else(two: TwoGateways) -> None:
-    timelines.number(two.a.connection, two.a.id)
+    timelines.assign_incarnation(two.a.connection, two.a.id)
     access.grant_shared(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
-        timelines.note(two.b.connection, peer)
+        timelines.record_position(two.b.connection, peer)
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             peer.execute("UPDATE hsmx_cluster.life SET numbered_lsn = '0/0'")
     assert fetch_one(two.a.connection, "SELECT follower_lsn > '0/0' FROM hsmx_cluster.life")

@@ -137,7 +137,7 @@ def _upgrade_files(server: PostgresServer) -> None:
 
 def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server_certificate, "_places", lambda _connection: [server_certificate.FORMER])
+        patch.setattr(server_certificate, "_candidate_locations", lambda _connection: [server_certificate.LEGACY_FILES])
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, LINKS, path)
     assert (server.data / "hsmx_cluster_server.crt").exists()

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.follow import Other, Progress
+from flask_hsmx_cluster.replication.follow import PeerToFollow, Progress
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -97,7 +97,7 @@ def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) ->
     assert slots(side) == [slot_name(side.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
     assert slots(side) == []
-    assert commit_mode.name(side.connection) == ""
+    assert commit_mode.configured_standby_name(side.connection) == ""
     side.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
     side.close()
     replicator.close()
@@ -218,7 +218,7 @@ def test_positions_of_another_server_are_forgotten_with_it(pair: Pair) -> None:
     a.connection.execute("UPDATE hsmx_cluster.node SET fork_lsn = 'F/0', fork_bulk_lsn = 'F/0', joined_system = '7'")
     b.follow(a)
     replicator = replicator_of(a)
-    replicator.watch.look()
+    replicator.follower_monitor.poll()
     assert replicator.get_fork_point()["lsn"] == replicator.get_fork_point()["bulk_lsn"] == "0/0"
     for one in (a, b, replicator):
         one.close()
@@ -291,10 +291,12 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
     before = slots(a), slots(b)
     replicator = Replicator()
     replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
-    assert commit_mode.name(a.connection) == SUBSCRIPTION, "what another machine has left is not touched"
+    assert commit_mode.configured_standby_name(a.connection) == SUBSCRIPTION, (
+        "what another machine has left is not touched"
+    )
     for side in (a, b):
         replicator.stand_by(StandBy(dsn=side.server.dsn, node_id=side.node_id))
-    assert commit_mode.name(a.connection) == ""
+    assert commit_mode.configured_standby_name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
     assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]
     assert (slots(a), slots(b)) == before
@@ -312,7 +314,7 @@ def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
     with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
         host.execute("INSERT INTO voucher VALUES (3)")
-        replicator.following.begin(Other(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
+        replicator.following.begin(PeerToFollow(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
         wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
         getattr(replicator, verb)(b.server.dsn, b.node_id)
     wait_until(lambda: not replicator.following.under_way())

@@ -16,8 +16,14 @@ from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication import alarms, manager
-from flask_hsmx_cluster.replication.alarms import CALM_S, FOLLOW_ALARM_S, GONE_S, PROBLEM_ALARM_S, ApplyWatch
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, FACTS_INTERVAL_S, ReplicationManager
+from flask_hsmx_cluster.replication.alarms import (
+    FOLLOW_ALARM_DELAY_S,
+    MISSING_WORKER_DELAY_S,
+    PROBLEM_ALARM_DELAY_S,
+    RECOVERY_DELAY_S,
+    ApplyWorkerMonitor,
+)
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, PEER_INFO_INTERVAL_S, ReplicationManager
 from flask_hsmx_cluster.replication.peer_api import GetDatabaseInfo
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
@@ -50,47 +56,47 @@ def stream(errors: int = 0, pid: int | None = 7, enabled: bool = True) -> dict[s
 
 
 def test_errors_that_rise_again_and_again_are_a_stopped_worker() -> None:
-    watch = ApplyWatch()
-    assert [watch.look([stream(errors)], at, True) for at, errors in enumerate((3, 5, 9, 12))] == [
+    watch = ApplyWorkerMonitor()
+    assert [watch.observe([stream(errors)], at, True) for at, errors in enumerate((3, 5, 9, 12))] == [
         False,
         False,
         True,
         True,
     ], "at the second rise"
-    for at in range(4, 4 + int(CALM_S) + 1):
-        watch.look([stream(12)], at, True)
+    for at in range(4, 4 + int(RECOVERY_DELAY_S) + 1):
+        watch.observe([stream(12)], at, True)
     assert not watch.stopped
 
 
 def test_one_error_is_a_lost_connection() -> None:
-    watch = ApplyWatch()
+    watch = ApplyWorkerMonitor()
     for at, errors in enumerate((0, 1, 1, 1, 1, 2, 2)):
-        watch.look([stream(errors)], at, True)
+        watch.observe([stream(errors)], at, True)
         assert not watch.stopped
 
 
 def test_a_worker_that_does_not_come_back() -> None:
-    watch = ApplyWatch()
-    watch.look([stream()], 0, True)
-    watch.look([stream(pid=None)], GONE_S - 0.5, True)
+    watch = ApplyWorkerMonitor()
+    watch.observe([stream()], 0, True)
+    watch.observe([stream(pid=None)], MISSING_WORKER_DELAY_S - 0.5, True)
     assert not watch.stopped
-    assert watch.look([stream(pid=None)], GONE_S, True)
-    watch.look([stream()], GONE_S + 1, True)
+    assert watch.observe([stream(pid=None)], MISSING_WORKER_DELAY_S, True)
+    watch.observe([stream()], MISSING_WORKER_DELAY_S + 1, True)
     assert not watch.stopped
 
 
 @pytest.mark.parametrize("expected", [False, True])
 def test_nothing_is_expected_of_a_worker_while_the_other_gateway_is_gone(expected: bool) -> None:
-    watch = ApplyWatch()
+    watch = ApplyWorkerMonitor()
     for at in range(10):
-        watch.look([stream(errors=at, pid=None)], at, expected)
+        watch.observe([stream(errors=at, pid=None)], at, expected)
     assert watch.stopped is expected
 
 
 def test_a_subscription_that_is_disabled_has_no_worker() -> None:
-    watch = ApplyWatch()
+    watch = ApplyWorkerMonitor()
     for at in range(10):
-        watch.look([stream(pid=None, enabled=False)], at, True)
+        watch.observe([stream(pid=None, enabled=False)], at, True)
     assert not watch.stopped
 
 
@@ -184,7 +190,7 @@ class Gateway:
     def tend(self, seconds: int = 1) -> None:
         for _ in range(seconds):
             self.now += 1
-            self.side.tend()
+            self.side.poll()
 
     def alarms(self) -> dict[str, dict[str, Any]]:
         return {alarm["key"]: alarm for alarm in self.side.alarm_status()}
@@ -196,33 +202,33 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
 
 
 def test_all_in_order_is_no_alarm(gateway: Gateway) -> None:
-    gateway.tend(10)
+    gateway.poll(10)
     assert gateway.side.check() == "OK"
-    assert gateway.side.compare() == "OK"
-    gateway.tend()
+    assert gateway.side.sync_with_peer() == "OK"
+    gateway.poll()
     assert gateway.alarms() == {}
     assert gateway.recorded == []
 
 
 def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gateway: Gateway) -> None:
-    gateway.tend()
+    gateway.poll()
     before = gateway.link.verbs().count("check")
     for errors in (4, 8):
         gateway.link.streams = [stream(errors)]
-        gateway.tend()
+        gateway.poll()
     assert gateway.link.verbs().count("check") == before + 1
     alarm = gateway.alarms()["apply_stopped"]
     assert alarm["severity"] == "critical"
     assert "gw-b cannot store the changes from gw-a" in alarm["text"]
     gateway.link.checks |= {"findings": [MISSING], "failure": "logical replication target relation is missing"}
     gateway.link.streams = [stream(12)]
-    gateway.tend()
+    gateway.poll()
     alarm = gateway.alarms()["apply_stopped"]
     assert "no column colour" in alarm["text"]
     assert "PostgreSQL reports: logical replication" in alarm["text"]
     assert alarm["remedy"] == MISSING["remedy"]
     gateway.link.checks |= {"findings": []}
-    gateway.tend(int(CALM_S) + 1)
+    gateway.poll(int(RECOVERY_DELAY_S) + 1)
     assert gateway.alarms() == {}
     assert gateway.recorded.count(("alarm_apply_stopped", "critical")) == 1
     assert gateway.recorded.count(("alarm_apply_stopped", "info")) == 1
@@ -231,7 +237,7 @@ def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gatewa
 def test_a_worker_that_is_gone_is_no_difference_of_tables(gateway: Gateway) -> None:
     gateway.link.checks["findings"] = [{**MISSING, "key": "table_identity"}]
     gateway.link.streams = [stream(pid=None)]
-    gateway.tend(int(GONE_S) + 1)
+    gateway.poll(int(MISSING_WORKER_DELAY_S) + 1)
     alarm = gateway.alarms()["apply_stopped"]
     assert "receives no changes from gw-a" in alarm["text"]
     assert "PostgreSQL is running on gw-a" in alarm["remedy"]
@@ -239,20 +245,20 @@ def test_a_worker_that_is_gone_is_no_difference_of_tables(gateway: Gateway) -> N
 
 def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> None:
     gateway.link.following = {"under_way": False, "error": MISSING["text"], "remedy": MISSING["remedy"], "step": ""}
-    gateway.tend()
+    gateway.poll()
     assert "not_following" not in gateway.alarms()
-    for at in range(int(FOLLOW_ALARM_S) + 1):  # it tries again and again
+    for at in range(int(FOLLOW_ALARM_DELAY_S) + 1):  # it tries again and again
         gateway.link.following["under_way"] = bool(at % 2)
-        gateway.tend()
+        gateway.poll()
     alarm = gateway.alarms()["not_following"]
     assert MISSING["text"] in alarm["text"]
     assert alarm["remedy"] == MISSING["remedy"]
     gateway.role = "active"
-    gateway.tend()
+    gateway.poll()
     assert gateway.alarms() == {}, "it has taken over: it follows nobody"
     gateway.role = "passive"
     gateway.link.following = {"under_way": False, "error": "", "step": ""}
-    gateway.tend()
+    gateway.poll()
     assert gateway.alarms() == {}
 
 
@@ -262,7 +268,7 @@ def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
         for name, blocking in (("a", False), ("b", True))
     ]
     assert gateway.side.check() == "findings: 2"
-    gateway.tend()
+    gateway.poll()
     alarm = gateway.alarms()["table_identity"]
     assert alarm["text"] == "gw-b: a has no key. Similar findings: 1."
     assert alarm["severity"] == "critical"
@@ -270,10 +276,10 @@ def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
 
 def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gateway) -> None:
     gateway.link.checks["findings"] = [MISSING]
-    gateway.tend()
+    gateway.poll()
     assert MISSING["key"] in gateway.alarms()
     gateway.role = "active"
-    gateway.tend()
+    gateway.poll()
     assert gateway.alarms() == {}
 
 
@@ -308,43 +314,43 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     gateway.config.firmware_version = own
     gateway.firmware["peer"] = peer
     gateway.told["scope"] = {**SCOPE.digests(), "public.bill": "1" * 12}
-    gateway.side.compare()
-    gateway.tend()
+    gateway.side.sync_with_peer()
+    gateway.poll()
     alarm = gateway.alarms()["scopes_differ"]
     assert "only gw-a shares bill" in alarm["text"]
     assert alarm["remedy"].startswith(says)
     assert gateway.receive("data_facts")["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
-    gateway.tend(int(FACTS_INTERVAL_S))
-    gateway.side.compare()
-    gateway.tend()
+    gateway.poll(int(PEER_INFO_INTERVAL_S))
+    gateway.side.sync_with_peer()
+    gateway.poll()
     assert gateway.alarms() == {}
 
 
 def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gateway: Gateway) -> None:
     told = {"key": "apply_stopped", "severity": "critical", "text": "It fell behind.", "remedy": "x"}
     gateway.told["alarms"] = [told]
-    gateway.side.compare()
-    gateway.tend()
+    gateway.side.sync_with_peer()
+    gateway.poll()
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
     assert gateway.receive("data_facts")["alarms"] == []
     gateway.told = {}
-    gateway.now += FACTS_INTERVAL_S
-    assert gateway.side.compare() == "It did not answer."
-    gateway.tend()
+    gateway.now += PEER_INFO_INTERVAL_S
+    assert gateway.side.sync_with_peer() == "It did not answer."
+    gateway.poll()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"
 
 
 def test_an_alarm_is_told_to_the_other_gateway_at_once_and_once(gateway: Gateway) -> None:
-    gateway.side.compare()
+    gateway.side.sync_with_peer()
     gateway.link.checks["findings"] = [MISSING]
-    gateway.tend()
+    gateway.poll()
     for _ in range(3):
-        gateway.side.compare()
+        gateway.side.sync_with_peer()
     (told,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
     assert [alarm["key"] for alarm in told] == [MISSING["key"]]
     gateway.receive("data_alarms", alarms=told)
-    gateway.tend()
+    gateway.poll()
     assert "gw-a reports:" in gateway.alarms()[f"peer_{MISSING['key']}"]["text"]
     with pytest.raises(RequestRefused):
         gateway.receive("data_alarms", alarms=7)
@@ -354,13 +360,13 @@ def test_a_reason_that_changes_while_the_worker_stands_is_looked_for(gateway: Ga
     before = gateway.link.verbs().count("check")
     for errors in range(0, 4 * 12, 4):
         gateway.link.streams = [stream(errors)]
-        gateway.tend()
+        gateway.poll()
     assert gateway.link.verbs().count("check") - before >= 3
 
 
 def test_what_is_told_can_be_read_by_the_other_gateway(gateway: Gateway) -> None:
     gateway.link.checks["findings"] = [MISSING]
-    gateway.tend()
+    gateway.poll()
     facts = GetDatabaseInfo().read_reply(json.loads(json.dumps(gateway.receive("data_facts"))))
     assert facts["scope"] == SCOPE.digests()
     assert facts["alarms"] == [{**{key: MISSING[key] for key in ("key", "text", "remedy")}, "severity": "critical"}]
@@ -370,32 +376,32 @@ def test_a_full_disk_is_named_although_the_database_no_longer_answers(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gateway.link.directory = "/data"
-    gateway.tend()
+    gateway.poll()
     gateway.link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     monkeypatch.setattr(shutil, "disk_usage", {"/data": SimpleNamespace(free=0, total=10**10)}.get)
     with pytest.raises(RequestRefused):
-        gateway.tend()
+        gateway.poll()
     assert "Only 0 MB are free" in gateway.alarms()["database_disk"]["text"]
 
 
 def test_a_database_that_does_not_answer_is_an_alarm_if_that_lasts(gateway: Gateway) -> None:
-    gateway.tend()
+    gateway.poll()
     gateway.link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
-    for at in range(int(PROBLEM_ALARM_S) + 1):
+    for at in range(int(PROBLEM_ALARM_DELAY_S) + 1):
         assert "data_problem" not in gateway.alarms(), at
         with pytest.raises(RequestRefused):
-            gateway.tend()
+            gateway.poll()
     alarm = gateway.alarms()["data_problem"]
     assert "PostgreSQL does not answer" in alarm["text"]
     assert alarm["remedy"] == "Start it."
     gateway.link.refusal = None
-    gateway.tend()
+    gateway.poll()
     assert gateway.alarms() == {}
 
 
 def test_a_server_that_was_replaced_is_taken_over_into_the_set_up(gateway: Gateway) -> None:
     gateway.told |= {"system": "8", "certificate": "new"}
-    gateway.side.compare()
+    gateway.side.sync_with_peer()
     gateway.side.set_up()
     _verb, arguments = [one for one in gateway.link.asked if one[0] == "configure"][-1]
     assert (arguments["setup"]["peer"]["system"], arguments["setup"]["peer"]["certificate"]) == ("8", "new")

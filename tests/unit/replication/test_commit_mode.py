@@ -8,7 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.commit_mode import CATCH_UP_S, GIVE_UP_S, MAX_MS, WriteThrottle
+from flask_hsmx_cluster.replication.commit_mode import (
+    CATCH_UP_TARGET_S,
+    MAX_DELAY_MS,
+    THROTTLE_TIMEOUT_S,
+    WriteThrottle,
+)
 
 LOOK_INTERVAL_S = 0.2
 BYTES = 300.0  #: of a transaction
@@ -50,7 +55,7 @@ class Model:
         number = len(self.delays)
         if number % self.told_every == 0:
             self.told = self.applied
-        ms = self.throttle.look(number * LOOK_INTERVAL_S, int(self.written), int(self.told))
+        ms = self.throttle.update(number * LOOK_INTERVAL_S, int(self.written), int(self.told))
         self.delays.append(ms)
         self.written += self.rate(ms) * LOOK_INTERVAL_S * BYTES
         self.applied = min(self.written, self.applied + self.applies * LOOK_INTERVAL_S * BYTES)
@@ -61,7 +66,7 @@ class Model:
         while True:
             before = self.written
             self.step()
-            assert all(0 <= ms <= MAX_MS for ms in self.delays)
+            assert all(0 <= ms <= MAX_DELAY_MS for ms in self.delays)
             assert self.seconds < most_s, "it does not catch up"
             if self.applied >= before:
                 return
@@ -78,13 +83,13 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
     """In twice the time that it would take if nobody wrote, and some seconds."""
-    slowest = clients / (each_s + MAX_MS / 1000)
+    slowest = clients / (each_s + MAX_DELAY_MS / 1000)
     fastest = clients / each_s
     applies = 2 * slowest + share * max(0.0, fastest - 2 * slowest)
     model = Model(clients, each_s, applies, behind_s * applies, told_every)
     learnt_s = (told_every + 8) * LOOK_INTERVAL_S  # until it is at its most
-    written_meanwhile = fastest * (CATCH_UP_S + learnt_s)
-    model.until_caught_up(CATCH_UP_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
+    written_meanwhile = fastest * (CATCH_UP_TARGET_S + learnt_s)
+    model.until_caught_up(CATCH_UP_TARGET_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
 
 def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
@@ -99,8 +104,8 @@ def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
 @given(clients=st.integers(1, 16), each_s=st.floats(0.001, 0.05), behind=st.floats(0, 100_000))
 def test_nobody_is_slowed_where_it_catches_up_anyway(clients: int, each_s: float, behind: float) -> None:
     model = Model(clients, each_s, 0, behind)
-    model.applies = model.rate(0) + behind / (CATCH_UP_S - 1)
-    model.until_caught_up(CATCH_UP_S + 1)
+    model.applies = model.rate(0) + behind / (CATCH_UP_TARGET_S - 1)
+    model.until_caught_up(CATCH_UP_TARGET_S + 1)
     assert set(model.delays) == {0}
 
 
@@ -108,19 +113,19 @@ def test_the_throttle_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() 
     for applied in (2500, 2000, None):
         throttle = WriteThrottle()
         for look in range(20):
-            throttle.look(look * LOOK_INTERVAL_S, 2000, 500)
-        assert throttle.ms == MAX_MS
-        assert throttle.look(4, 2500, applied) == 0
-        assert throttle.look(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
+            throttle.update(look * LOOK_INTERVAL_S, 2000, 500)
+        assert throttle.ms == MAX_DELAY_MS
+        assert throttle.update(4, 2500, applied) == 0
+        assert throttle.update(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
 
 
 def test_a_gateway_that_stands_still_is_waited_for_no_longer_until_it_goes_on() -> None:
     throttle = WriteThrottle()
     at = 0.0
-    while at < GIVE_UP_S:
-        throttle.look(at, int(10_000 + at * 1000), 5000)
+    while at < THROTTLE_TIMEOUT_S:
+        throttle.update(at, int(10_000 + at * 1000), 5000)
         at += LOOK_INTERVAL_S
-    assert throttle.ms == MAX_MS
-    assert throttle.look(at + LOOK_INTERVAL_S, 50_000, 5000) == 0
-    assert throttle.look(at + 100, 99_000, 5000) == 0
-    assert throttle.look(at + 101, 100_000, 96_000) > 0, "it goes on, and has reached a new low"
+    assert throttle.ms == MAX_DELAY_MS
+    assert throttle.update(at + LOOK_INTERVAL_S, 50_000, 5000) == 0
+    assert throttle.update(at + 100, 99_000, 5000) == 0
+    assert throttle.update(at + 101, 100_000, 96_000) > 0, "it goes on, and has reached a new low"

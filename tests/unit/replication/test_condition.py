@@ -32,7 +32,7 @@ def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
         manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
-    manager.tend()
+    manager.poll()
     assert manager.is_healthy() is healthy
 
 
@@ -50,7 +50,7 @@ def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
 
     monkeypatch.setattr(replicator, "ask", ask)
     with pytest.raises(RequestRefused):
-        manager.tend()
+        manager.poll()
     assert manager.is_healthy() is (condition is Condition.SOUND)
 
 

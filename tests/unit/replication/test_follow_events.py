@@ -38,7 +38,7 @@ def test_failures_in_a_row_are_one_event(
             raise DatabaseFailure(error)
 
     monkeypatch.setattr(follow, "first_copy", first_copy)
-    task = follow.Following(MagicMock, MagicMock(), MagicMock(), MagicMock())
+    task = follow.FollowTask(MagicMock, MagicMock(), MagicMock(), MagicMock())
     states = [task.state()]
     for term, _error in attempts:
         task.begin(MagicMock(fork={"term": term, "system": "1"}))

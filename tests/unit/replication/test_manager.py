@@ -13,7 +13,7 @@ from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_WARM_UP_S, ReplicationManager
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, WARM_UP_TIMEOUT_S, ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
 
 from .fakes import FakeWorker
@@ -106,15 +106,15 @@ def side(tmp_path: Path, link: Replicator) -> ReplicationManager:
 
 
 def test_what_was_seen_last_is_not_shown_as_if_it_were_so_still(side: ReplicationManager, link: Replicator) -> None:
-    side.tend()
+    side.poll()
     assert status_of(side) == {**LOOK, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
     link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     with pytest.raises(RequestRefused):
-        side.tend()
+        side.poll()
     side.set_up()  # nothing to be changed: that is no news of the database
     assert (status_of(side)["problem"], status_of(side)["remedy"]) == ("PostgreSQL does not answer.", "Start it.")
     link.refusal = None
-    side.tend()
+    side.poll()
     assert status_of(side)["problem"] == ""
 
 
@@ -190,7 +190,7 @@ def test_a_database_that_is_not_prepared_is_a_problem_with_its_remedy(tmp_path: 
     assert not status["set_up"]
     assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
-    assert side.tend() == status["problem"]
+    assert side.poll() == status["problem"]
 
 
 @pytest.fixture
@@ -205,7 +205,7 @@ def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
     link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
     side.prepare_handover()
     assert len(link.confirmations) == 1
-    assert 1.3 < clock.now - 100 < MAX_WARM_UP_S
+    assert 1.3 < clock.now - 100 < WARM_UP_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_wr
     with pytest.raises(RequestRefused, match=words) as refused:
         side.prepare_handover()
     assert refused.value.remedy.startswith("No write was refused.")
-    assert MAX_WARM_UP_S < clock.now - 100 < MAX_WARM_UP_S + 2
+    assert WARM_UP_TIMEOUT_S < clock.now - 100 < WARM_UP_TIMEOUT_S + 2
 
 
 @pytest.mark.parametrize("broken", ["not writable", "does not answer"])
@@ -251,7 +251,7 @@ def test_links_that_are_to_change_need_both_databases_behind_them(
     monkeypatch.setattr(side, "get_database_info", lambda: {"port": 5433})
     assert list(side.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
     side._applied_setup = {"peer": {}}
-    side._peer_facts = {"port": 5432}
+    side._peer_info = {"port": 5432}
     assert list(side.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
     assert ["The database of B" in one.text for one in side.check_links(routes, "B")] == [True]
@@ -266,12 +266,12 @@ def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
 ) -> None:
     link.frozen = True
     assert [one.key for one in side.first_steps()] == ["not_following"]
-    assert clock.now - 100 == manager.FIRST_STEPS_S, "a database that does not answer is not waited for"
+    assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
     link.frozen = False
 
     def sleep(seconds: float) -> None:
         clock.now += seconds
-        side.tend()  # as the job does
+        side.poll()  # as the job does
 
     monkeypatch.setattr(clock, "sleep", sleep)
     link.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
@@ -291,6 +291,6 @@ def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: Replication
         raise ClusterError("It did not answer in time.")
 
     side._rpc = SimpleNamespace(send=send)
-    assert side._ask_facts("b" * 32) is None
-    assert side._ask_facts("b" * 32) is None
-    assert waited == [manager.ASK_S, manager.ASK_AGAIN_S]
+    assert side._fetch_peer_info("b" * 32) is None
+    assert side._fetch_peer_info("b" * 32) is None
+    assert waited == [manager.PEER_INFO_TIMEOUT_S, manager.PEER_INFO_RETRY_TIMEOUT_S]

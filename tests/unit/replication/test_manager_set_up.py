@@ -58,7 +58,9 @@ def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path:
     for expected in (shared, local):
         manager.set_up()
         assert config_from(manager._applied_setup or {}).scope.tables == (expected,)
-        assert any(alarm.key == "scopes_kept" for alarm in manager._checks._present(None)) == (expected is shared)
+        assert any(alarm.key == "scopes_kept" for alarm in manager._alarms._current_alarms(None)) == (
+            expected is shared
+        )
         peers.clear()
 
 

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.sequences import MARGIN, Numbering
+from flask_hsmx_cluster.replication.sequences import SAFETY_MARGIN, Numbering
 
 
 @settings(derandomize=True, deadline=None)
@@ -18,7 +18,7 @@ def test_it_goes_on_behind_the_last_number_and_wastes_little(size, step, visible
 
 def test_a_large_sequence_skips_the_margin_and_never_goes_back() -> None:
     numbering = Numbering(1, 1, 1, 2**31 - 1)
-    assert numbering.target(None, 5, [7]) == 7 + MARGIN
+    assert numbering.target(None, 5, [7]) == 7 + SAFETY_MARGIN
     assert numbering.target(10**6, 5, [7]) is None
     assert numbering.target(None, None, [0]) is None
 

@@ -9,10 +9,10 @@ from typing import Any, cast
 
 from flask_hsmx_cluster.replication.connections import Connection, DatabaseFailure
 from flask_hsmx_cluster.replication.subscriptions import (
-    LAUNCHER_RESTART_S,
+    LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
-    Launcher,
+    LauncherWatchdog,
     Stream,
 )
 
@@ -25,7 +25,7 @@ class Server:
         self.peer_answers = True
         self.now = 0.0
         self.info = SimpleNamespace(server_version=SHARED_START_TIMES_VERSION - 1)
-        self._launcher = Launcher(self._open_peer)
+        self._launcher = LauncherWatchdog(self._open_peer)
 
     def execute(self, query: bytes) -> None:
         assert b"logical replication launcher" in query
@@ -35,7 +35,7 @@ class Server:
         """Show it streams once a second, the last ones until the time is over."""
         for number in range(round(seconds)):
             self.now += 1.0
-            self._launcher.look(cast(Connection, self), looks[min(number, len(looks) - 1)], self.now)
+            self._launcher.observe(cast(Connection, self), looks[min(number, len(looks) - 1)], self.now)
 
     def _open_peer(self) -> AbstractContextManager[Any]:
         if not self.peer_answers:
@@ -72,7 +72,7 @@ def test_it_is_given_time_to_come_back() -> None:
     server = Server()
     server.run(30, [stream()])
     first, second, *_ = server.ended_at
-    assert second - first >= LAUNCHER_RESTART_S + LAUNCHER_TIMEOUT_S
+    assert second - first >= LAUNCHER_RESTART_DELAY_S + LAUNCHER_TIMEOUT_S
 
 
 def test_whoever_is_tried_is_left_alone() -> None:

@@ -9,10 +9,12 @@ def stream(position: int, errors: int) -> list[Stream]:
 
 def test_errors_of_a_stream_that_moves_on_do_not_count() -> None:
     stalls = ApplyStalls()
-    assert not any(stalls.look(stream(second, 5 * second), second) for second in range(9))
+    assert not any(stalls.observe(stream(second, 5 * second), second) for second in range(9))
 
 
 def test_attempts_at_one_position_become_rarer() -> None:
     stalls = ApplyStalls()
-    attempts = [second for second in range(500) if stalls.look(stream(1, 5 * second), second) and stalls.take(second)]
+    attempts = [
+        second for second in range(500) if stalls.observe(stream(1, 5 * second), second) and stalls.claim_due(second)
+    ]
     assert attempts == [1, 61, 181, 421]

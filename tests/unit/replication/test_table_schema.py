@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout, differences, fits_into
+from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout, compare_layouts, fits_into
 
 ID = ColumnLayout("id", "bigint", required=True)
 CODE = ColumnLayout("code", "character varying(20)")
@@ -23,7 +23,7 @@ def layout(*columns: ColumnLayout, key: tuple[str, ...] = ("id",), constraints: 
 
 def found(active: Layout, passive: Layout) -> list[tuple[str, bool]]:
     """Return key and severity of what keeps gw-b from following gw-a."""
-    findings = differences({TABLE: active}, {TABLE: passive}, "gw-a", "gw-b")
+    findings = compare_layouts({TABLE: active}, {TABLE: passive}, "gw-a", "gw-b")
     assert all(one.text and one.remedy and "gw-" in one.text for one in findings)
     return [(one.key, one.blocking) for one in findings]
 
@@ -38,15 +38,15 @@ def test_equal_tables_do_not_differ() -> None:
 
 
 def test_a_missing_table_names_the_gateway_that_is_migrated_first() -> None:
-    finding = only(differences({TABLE: layout(ID)}, {}, "gw-a", "gw-b"))
+    finding = only(compare_layouts({TABLE: layout(ID)}, {}, "gw-a", "gw-b"))
     assert finding.key == "schema_table_missing"
     assert finding.blocking
     assert finding.remedy.startswith("Run the firmware's migration on gw-b")
-    assert differences({}, {TABLE: layout(ID)}, "gw-a", "gw-b") == [], "more is no harm"
+    assert compare_layouts({}, {TABLE: layout(ID)}, "gw-a", "gw-b") == [], "more is no harm"
 
 
 def test_a_missing_column() -> None:
-    finding = only(differences({TABLE: layout(ID, CODE)}, {TABLE: layout(ID)}, "gw-a", "gw-b"))
+    finding = only(compare_layouts({TABLE: layout(ID, CODE)}, {TABLE: layout(ID)}, "gw-a", "gw-b"))
     assert finding.key == "schema_column_missing"
     assert "no column code on gw-b" in finding.text
     assert finding.blocking
@@ -158,4 +158,4 @@ def test_hostile_layouts_are_malformed_or_harmless(changes: dict[str, Any]) -> N
     except ValueError:
         return
     table.digest()
-    differences({table.name: table}, {table.name: layout(ID)}, "gw-a", "gw-b")
+    compare_layouts({table.name: table}, {table.name: layout(ID)}, "gw-a", "gw-b")

@@ -23,7 +23,7 @@ def outcome(task, *arguments):
 
 def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
     monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
-    task = verify_task.Verifying()
+    task = verify_task.ComparisonTask()
     failed, done = (outcome(task, connect, connect, None, "") for _ in range(2))
     assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
     assert (failed["result"], failed["under_way"]) == (None, False)
@@ -42,7 +42,7 @@ def test_a_comparison_names_the_database_that_failed(monkeypatch, role, breaks_l
     monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=failure))
     openers = {name: lambda _name: nullcontext(MagicMock(broken=False)) for name in ("active", "passive")}
     openers[role] = MagicMock(side_effect=[nullcontext(MagicMock(broken=True)) if breaks_later else failure])
-    state = outcome(verify_task.Verifying(), *openers.values(), None, "")
+    state = outcome(verify_task.ComparisonTask(), *openers.values(), None, "")
     assert state["error"] == f"Database of the {role} gateway: It is gone."
     assert f"PostgreSQL on the {role} gateway" in state["remedy"]
 
@@ -58,7 +58,7 @@ def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeyp
 
     monkeypatch.setattr(verify_task, "verify", compare)
     monkeypatch.setattr(verify_task, "REST_FACTOR", 1e9)
-    task = verify_task.Verifying()
+    task = verify_task.ComparisonTask()
     task.begin(connect, connect, None, "", "scheduled")
     assert within(10, lambda: task.state()["progress"])
     assert task.begin(connect, connect, None, "", "scheduled")["progress"]
@@ -84,7 +84,7 @@ def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeyp
 def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
     follows = MagicMock()
-    task = follow.Following(MagicMock, MagicMock(), MagicMock(), follows)
+    task = follow.FollowTask(MagicMock, MagicMock(), MagicMock(), follows)
     failed, done = (outcome(task, MagicMock(stalled=stalled)) for _ in range(2))
     assert (failed["error"], failed["remedy"]) == expected
     assert (done["error"], done["remedy"], done["step"], follows.call_count) == ("", "", "", 1)
