@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import datetime, tzinfo
-from typing import Any, Final, Literal
+from typing import Any, Final
 from uuid import UUID, uuid4
 
 from psycopg import sql
@@ -43,11 +43,9 @@ from ..pgoutput import (
 from ..row_sql import Key
 from ..scope import Scope
 from . import label
-from .filter import FOUND_BY_COMPARISON, VALUES, Filter, State
-
-Operation = Literal["insert", "update", "delete", "truncate"]
-#: Values by column, as text; a column that a change left as it was may be missing.
-Values = dict[str, str | None]
+from .api import Operation
+from .api import Values as Values
+from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State, ValueField
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
 FETCH: Final = 200
@@ -171,15 +169,6 @@ class QuarantinedRow:
     state: State
     note: str
     label: str = ""
-
-    def as_dict(self) -> dict[str, object]:
-        """Return the form for JSON."""
-        plain = dict(vars(self))
-        return plain | {
-            "batch": str(self.batch),
-            "committed_at": self.committed_at.isoformat(),
-            "kept_at": self.kept_at.isoformat(),
-        }
 
 
 def upgrade(own: Connection) -> None:
@@ -472,12 +461,14 @@ def row(own: Connection, row_id: int, longest: int | None = None) -> Quarantined
     return None if found is None else QuarantinedRow(*found)
 
 
-def piece(own: Connection, row_id: int, which: str, column: str, offset: int, most: int) -> tuple[str, int] | None:
+def piece(
+    own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int
+) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
 
     :param which: ``key``, ``new_row`` or ``old_row``.
     """
-    assert which in VALUES
+    assert which in VALUE_FIELDS
     value = f"{which} ->> %s"
     query = f"SELECT substr({value}, %s, %s), length({value}) FROM hsmx_cluster.quarantine WHERE id = %s"
     found = own.execute(query.encode(), (column, offset + 1, most, column, row_id)).fetchone()
@@ -493,7 +484,7 @@ def ids(own: Connection, only: Filter) -> list[int]:
 
 def _columns(longest: int) -> str:
     columns = _COLUMNS
-    for name in VALUES:
+    for name in VALUE_FIELDS:
         columns = columns.replace(name, _CUT.format(name, longest))
     return columns
 
@@ -542,7 +533,7 @@ def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone:
     :param zone: time zone of the reader; the machine's if None.
     """
     node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    name = label.name_of(vars(kept))
+    name = label.row_name(kept.table_name, kept.label, kept.key)
     when = f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
     if kept.operation == "truncate":
         return f"{name}: all rows deleted {when}"
