@@ -6,9 +6,25 @@ from typing import Literal, NotRequired, TypedDict
 
 from ..core.health.snapshot import CommitStatus
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest, WebRequest
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..values import keeps_unknown_keys, named
+
+DATA_TOPIC = Topic(
+    "data",
+    Sentence("Check the replication"),
+    view="index",
+    query={"_anchor": "hsmx-data"},
+    alarms=("data", "database", "degraded", "stale", "wal", "apply", "not_following", "not_ready"),
+)
+VERIFY_TOPIC = Topic(
+    "verify", Sentence("Compare the data"), view="verify_page", alarms=("data_differs", "data_unverified")
+)
+COVERAGE_TOPIC = Topic(
+    "coverage", Sentence("Check the shared tables"), view="coverage", alarms=("scopes", "schema", "table", "column")
+)
 
 # -- the comparison of both databases -------------------------------------------------------------------------
 # The other gateway may have compared, so these types are checked, and accept what earlier versions report.

@@ -15,7 +15,7 @@ from ..values import write
 from .api import CoverageJson
 from .declare import Declared, draws_from_sequence, name_of, type_text
 from .patterns import expand
-from .rules import NOT_DECLARED, STILL_SHARED
+from .rules import KEPT, NOT_DECLARED
 from .scope import Kind, Scope, TableScope
 
 FieldKind = Literal["shared", "bulk", "local", "mirrored", "computed"]
@@ -112,7 +112,7 @@ def _table_coverage(table_scope: TableScope, model: Table | None) -> TableCovera
     return TableCoverage(
         table_scope.name,
         table_scope.kind,
-        table_scope.why not in (NOT_DECLARED, STILL_SHARED),
+        table_scope.why not in (NOT_DECLARED, KEPT),
         table_scope.rows,
         table_scope.why,
         fields,

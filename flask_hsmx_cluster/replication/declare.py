@@ -20,15 +20,15 @@ from ..errors import ConfigError, Finding
 from ..sentence import Sentence
 from .patterns import best_match, is_pattern
 from .rules import (
-    KEYWORDS,
+    KEPT,
     NOT_DECLARED,
     RULES,
-    STILL_SHARED,
+    WORDS,
     Declaration,
     Local,
     Rule,
     Shared,
-    declaration_reason,
+    declared_why,
     rule_for,
 )
 from .scope import Scope, TableScope, condition_columns
@@ -90,9 +90,7 @@ def read(
         tuple(sorted((*scopes.values(), *registry.without_model()), key=lambda table: table.name)),
         findings,
         registry.patterns,
-        tuple(
-            _build_table_scope(table, Shared(), STILL_SHARED) for table, choice in choices.items() if choice.tentative
-        ),
+        tuple(_build_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
     )
     warnings = list(findings)
     for table, table_scope in scopes.items():
@@ -142,8 +140,8 @@ def _parse_declaration(table: str, declaration: object) -> Shared | Local:
 
     :raises ConfigError: it is malformed.
     """
-    if isinstance(declaration, str) and declaration in KEYWORDS:
-        return KEYWORDS[declaration]
+    if isinstance(declaration, str) and declaration in WORDS:
+        return WORDS[declaration]
     if not isinstance(declaration, Shared | Local):
         raise ConfigError(
             f"Table {table}: {declaration!r:.80} is not a valid declaration.",
@@ -230,7 +228,7 @@ class _Choice:
 def _choose(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _Choice:
     """Return what applies to a table. The host's declaration overrides the rules; the default is shared."""
     if declared is not None:
-        return _Choice(declared, declaration_reason(declared))
+        return _Choice(declared, declared_why(declared))
     rule = next((rule for rule in rules if rule.fits(table.name)), None)
     if rule is None:
         return _Choice(Shared(), NOT_DECLARED, _check_local_sounding_name(table, rules))
@@ -405,7 +403,7 @@ def _check_other_databases(
 def _scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
     """Return the scope of a table without a model, or of a pattern."""
     schema, table = name.split(".", 1)
-    why = declaration_reason(declaration)
+    why = declared_why(declaration)
     if isinstance(declaration, Local):
         return TableScope(schema, table, "local", why=why)
     if declaration.local or declaration.mirrored:

@@ -11,7 +11,7 @@ from ..core.web.state import state
 from .coverage import Coverage, build_coverage
 from .declare import Declared, read
 from .host_database import Models, is_postgresql, models, url_of
-from .rules import Declaration, default_rules
+from .rules import Declaration, rules_where
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class HostDatabase:
         :raises ConfigError: a declaration cannot work; names table and field.
         """
         tables = self.models()
-        return read(tables.shared, self.declarations, default_rules(self.local_interfaces), tables.elsewhere)
+        return read(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
 
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.

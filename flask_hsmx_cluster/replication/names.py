@@ -26,8 +26,6 @@ FOLLOWING = "hsmx_cluster following"
 NOBODY = "hsmx_cluster_nobody"
 #: Records sequence positions with each write. It has the write fence's prefix, so that version 0.1 removes it.
 SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
-#: In ``dirty_key``, in place of a table name: a migration has changed this database outside of the streams.
-MIGRATED = "migrated"
 AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
 #: Owns the subscriptions, so apply workers run with its privileges.

@@ -6,14 +6,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
-from .rules import Local, default_rules
+from .rules import Local, rules_where
 from .scope import TableScope
 
 _WILDCARDS = "*?["
 #: The default rules that keep rows on one gateway, for either value of ``HSMX_CLUSTER_LOCAL_INTERFACES``.
 _PROTECTING_RULES = [
     rule
-    for rule in dict.fromkeys((*default_rules("wan"), *default_rules("lan")))
+    for rule in dict.fromkeys((*rules_where("wan"), *rules_where("lan")))
     if isinstance(rule.declaration, Local) or rule.declaration.rows
 ]
 

@@ -41,7 +41,8 @@ from .connections import (
     wait_for_flush,
 )
 from .migration import state as migration_state
-from .names import MIGRATED, SCHEMA, SUBSCRIPTION
+from .migration.config import MIGRATED
+from .names import SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
 from .promotion import ZERO_LSN, Fork
 from .quarantine.store import Changes, Kept, Slot, Source, Values, forget_bases, keep, peek

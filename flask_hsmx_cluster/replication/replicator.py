@@ -240,7 +240,7 @@ class Replicator:
         with connection.transaction():
             if quarantine_store.waiting(connection):
                 owner_rights.install(connection)  # the schema may still be an older version's
-                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.refreshed(connection))
+                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))
             subscriptions.unpublish(connection)
             schema.remove(connection)
         self._close_promoter()

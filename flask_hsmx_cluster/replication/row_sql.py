@@ -149,7 +149,10 @@ def relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable)
 
 @contextmanager
 def suspend_checks(own: Connection, peer_table: SharedTable, own_table: SharedTable) -> Iterator[None]:
-    """Suspend the constraints of :func:`relations_with_risky_checks` while storing the peer's rows. Invisible to other sessions."""
+    """Suspend the constraints of :func:`relations_with_risky_checks` while storing the peer's rows.
+
+    Other sessions do not notice it.
+    """
     relations = relations_with_risky_checks(peer_table, own_table)
     if not relations:
         yield

@@ -2,7 +2,7 @@
 
 :data:`RULES` follows the HSMX manual: everything is shared except language, licence, performance, SSL certificates,
 firewall, backups and their settings, and each WAN interface's own addresses. The manual is ambiguous about interfaces;
-:func:`default_rules` supports both readings.
+:func:`rules_where` supports both readings.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Local:
 Declaration = Shared | Local | str
 
 #: Keywords for the simple cases.
-KEYWORDS: dict[str, Shared | Local] = {"shared": Shared(), "bulk": Shared(bulk=True), "local": Local()}
+WORDS: dict[str, Shared | Local] = {"shared": Shared(), "bulk": Shared(bulk=True), "local": Local()}
 
 
 @dataclass(frozen=True)
@@ -73,18 +73,18 @@ class Rule:
 
     def fits(self, table: str) -> bool:
         """Return whether a table name matches."""
-        return _matches_any(table, self.tables) or self.fits_variant(table)
+        return _fits(table, self.tables) or self.fits_variant(table)
 
     def fits_variant(self, table: str) -> bool:
         """Return whether a table name matches only as a variant."""
-        return _matches_any(_QUALIFIER.sub("", table), self.variants) and not _matches_any(table, self.tables)
+        return _fits(_QUALIFIER.sub("", table), self.variants) and not _fits(table, self.tables)
 
 
-def _matches_any(table: str, patterns: str) -> bool:
+def _fits(table: str, patterns: str) -> bool:
     return any(fnmatchcase(table.lower(), pattern) for pattern in patterns.split())
 
 
-def default_rules(local: str) -> tuple[Rule, ...]:
+def rules_where(local: str) -> tuple[Rule, ...]:
     """Return the default rules. The first match wins, and a table without a match is shared.
 
     :param local: ``wan`` or ``lan``: the interfaces whose own addresses are local. Those of the other kind are shared,
@@ -132,12 +132,12 @@ def default_rules(local: str) -> tuple[Rule, ...]:
 
 
 #: The rules for the default of ``HSMX_CLUSTER_LOCAL_INTERFACES``.
-RULES = default_rules("wan")
+RULES = rules_where("wan")
 
 #: The reason shown for a table without declaration or rule.
 NOT_DECLARED = Sentence("not declared: shared")
 #: The reason shown for a table that a rule makes local, in a pair that shared it before.
-STILL_SHARED = Sentence("not declared: this pair has shared it so far")
+KEPT = Sentence("not declared: this pair has shared it so far")
 
 
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:
@@ -145,6 +145,6 @@ def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | No
     return next((rule.declaration for rule in rules if rule.fits(table)), None)
 
 
-def declaration_reason(declaration: Shared | Local) -> str:
+def declared_why(found: Shared | Local) -> str:
     """Return the reason shown for a table that the host has declared."""
-    return Sentence("declared: %(why)s", why=declaration.why) if declaration.why else Sentence("declared")
+    return Sentence("declared: %(why)s", why=found.why) if found.why else Sentence("declared")

@@ -18,7 +18,7 @@ from .names import APPLY_ROLE, SCHEMA
 from .row_sql import identifiers
 
 #: True for a schema ``n`` of the host's.
-IS_HOST_SCHEMA: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
+HOST_ONLY: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
 
 _CONFIGURED: Final = """
 SELECT coalesce(
@@ -33,7 +33,7 @@ _ENTRY: Final = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
 _NAMESAKES: Final = f"""
 SELECT c.relname::text, n.nspname::text, pg_get_userbyid(c.relowner)::text
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {IS_HOST_SCHEMA} ORDER BY 1, 2
+WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {HOST_ONLY} ORDER BY 1, 2
 """
 #: Objects evaluated when a row is stored: constraints, defaults, indexes, domain constraints and their dependencies.
 #: Defaults only count for columns that the peer does not send.
@@ -57,7 +57,7 @@ _UNPINNED: Final = f"""{_REACHED}
 SELECT DISTINCT ON (p.oid) p.oid::regprocedure::text, r.relid
 FROM reached r JOIN pg_proc p ON (r.classid, r.objid) = ('pg_proc'::regclass, p.oid)
 JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace
-WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {IS_HOST_SCHEMA}
+WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {HOST_ONLY}
     AND NOT EXISTS (SELECT FROM unnest(p.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
 ORDER BY p.oid, r.relid
 """
@@ -67,7 +67,7 @@ _DENIED: Final = rf"""{_REACHED},
 source (oid, name, text) AS MATERIALIZED (
     SELECT p.oid, lower(proname), CASE WHEN l.lanname IN ('c', 'internal') THEN ''
         ELSE lower(coalesce(pg_get_function_sqlbody(p.oid), prosrc)) END
-    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE {IS_HOST_SCHEMA}),
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE {HOST_ONLY}),
 called (oid, text, owner) AS (
     SELECT source.oid, text, relowner FROM reached JOIN source ON (classid, objid) = ('pg_proc'::regclass, source.oid)
     JOIN pg_class c ON c.oid = relid
@@ -77,11 +77,11 @@ SELECT 'EXECUTE ON ROUTINE ' || oid::regprocedure FROM called
 WHERE has_function_privilege(owner, oid, 'EXECUTE') AND NOT has_function_privilege(%(role)s, oid, 'EXECUTE')
 UNION
 SELECT 'SELECT ON ' || c.oid::regclass FROM called, pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {IS_HOST_SCHEMA} AND hsmx_cluster.mentions(text, c.relname)
+WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {HOST_ONLY} AND hsmx_cluster.mentions(text, c.relname)
     AND has_table_privilege(owner, c.oid, 'SELECT') AND NOT has_table_privilege(%(role)s, c.oid, 'SELECT')
 UNION
 SELECT 'USAGE ON SCHEMA ' || n.oid::regnamespace FROM pg_namespace n
-WHERE {IS_HOST_SCHEMA} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
+WHERE {HOST_ONLY} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
 """
 _INDEXES: Final = b"""
 SELECT c.oid::regclass::text FROM pg_depend JOIN pg_class c ON (classid, objid) = ('pg_class'::regclass, c.oid)
@@ -125,7 +125,7 @@ def of_table(connection: Connection, oid: int) -> list[str]:
     schemas = [
         name
         for (name,) in connection.execute(
-            f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {IS_HOST_SCHEMA} "
+            f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {HOST_ONLY} "
             "ORDER BY n.oid <> c.relnamespace, 1".encode(),
             (oid,),
         )

@@ -16,7 +16,7 @@ from .scope import Scope, TableScope
 #: The host's tables that can be replicated. A partition goes with its table, and an extension's table with its script.
 _REPLICABLE: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.IS_HOST_SCHEMA}
+WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """

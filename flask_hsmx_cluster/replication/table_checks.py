@@ -43,7 +43,7 @@ FROM pg_constraint WHERE NOT convalidated AND (contype = 'n' AND conrelid = ANY(
 """
 _STORED: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.IS_HOST_SCHEMA}
+WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """

@@ -29,7 +29,7 @@ from ..peer_api import PeerForkPoint
 from ..quarantine import archived_copies
 from ..quarantine.store import Slot, Source, keep
 from ..verify_task import SESSION_NAME as VERIFY_SESSION
-from ..worker_api import Confirmation
+from ..worker_api import Confirmation, ConfirmWrites
 from . import state, worker_api
 from .api import Outcome
 from .config import RENEW_TIMEOUT_S
@@ -67,7 +67,7 @@ class Replicator(Protocol):
 
     def connection(self) -> Connection: ...
 
-    def confirm(self, patience_s: float) -> Confirmation: ...
+    def confirm_writes(self, request: ConfirmWrites) -> Confirmation: ...
 
     def share_present_tables(self, force: bool = False) -> None: ...
 
@@ -256,7 +256,7 @@ class Migrator:
         self.renew_pause()
 
     def _require_caught_up(self) -> None:
-        reply = self._replicator.confirm(CATCH_UP_TIMEOUT_S)
+        reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
             name, peer_name = self._names()
             raise _lacks_rows(peer_name, name)

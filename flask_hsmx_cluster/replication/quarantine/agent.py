@@ -21,8 +21,8 @@ def register(agent: Agent) -> None:
     cluster = agent.cluster
     worker = agent.get(ReplicatorProcess)
     router = Router(cluster, agent.rpc, worker)
-    differences = DifferenceMonitor(cluster)
-    last_report = replication.seen
+    differences = DifferenceMonitor(cluster, agent.config.state_dir)
+    last_report = replication.last_report
     when_shared = replication.when_shared
     agent.add(ComparisonManager(cluster, agent.store, router, worker, differences, last_report, when_shared))
     agent.add(QuarantineManager(cluster, agent.store, agent.rpc, router, worker, differences, last_report, when_shared))

@@ -51,15 +51,14 @@ class _WorkerSelection(Selection):
     decided: NotRequired[bool]
 
 
-class BulkJob(BackgroundTask):
+class BulkJob(BackgroundTask[BulkState]):
     """Runs one bulk action at a time.
 
     :param record: receives the final state, and before that the state of a job that outlasts :data:`RESULT_TIMEOUT_S`.
     """
 
     def __init__(self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkState], None]) -> None:
-        super().__init__(
-            "sweep",
+        idle = BulkState(
             action="",
             table="",
             batch="",
@@ -76,6 +75,7 @@ class BulkJob(BackgroundTask):
             reasons=[],
             left_s=None,
         )
+        super().__init__("sweep", idle)
         self._worker = worker
         self._active_gateway = active_gateway
         self._record = record

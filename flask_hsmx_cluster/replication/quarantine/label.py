@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from ..secret_columns import is_secret
 from .api import Change, Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
@@ -31,17 +32,7 @@ _NAMES = (
     "macaddress",
     "address",
 )
-_SECRET = re.compile(
-    r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
-    r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"
-    r"|(reset|recovery|backup|auth|security|verification)_?code"
-)
 _TEXT = re.compile(r"text|character.*|.*citext|inet|cidr|macaddr8?")
-
-
-def is_secret(column: str) -> bool:
-    """Return whether a column's name suggests a password or another secret."""
-    return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
 
 
 def choose(

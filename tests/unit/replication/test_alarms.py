@@ -187,7 +187,7 @@ class Gateway:
         dispatcher = Dispatcher(PeerRequest, self.side)
         return dispatcher.dispatch(dispatcher.read(wire_name, arguments))
 
-    def tend(self, seconds: int = 1) -> None:
+    def poll(self, seconds: int = 1) -> None:
         for _ in range(seconds):
             self.now += 1
             self.side.poll()

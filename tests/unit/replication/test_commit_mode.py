@@ -95,7 +95,7 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
 def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
     """What the model is for."""
     model = Model(clients=4, each_s=0.0015, applies=1600, behind=3000)
-    model.throttle.look = lambda *_: 0  # type: ignore[method-assign]
+    model.throttle.update = lambda *_: 0  # type: ignore[method-assign]
     with pytest.raises(AssertionError, match="does not catch up"):
         model.until_caught_up(600)
     assert model.written - model.applied > 3000 * BYTES

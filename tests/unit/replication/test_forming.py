@@ -334,7 +334,7 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
     world.a.service.create(settings_of_one())
     jobs = world.a.jobs()
     begun = []
-    world.a.service.when_shared(lambda: begun.extend(world.a.jobs()))
+    world.a.agent.get(ReplicationManager).when_shared(lambda: begun.extend(world.a.jobs()))
     idle = not begun and not any(name in jobs for name in world.a.jobs())
     assert idle, "nothing is shared: nothing runs"
     assert "not shared" in str(jobs["replication: set-up"][1]())

@@ -103,7 +103,7 @@ def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine()
     Table("interface", metadata, Column("kind", String(8), primary_key=True), numbered())
     for table in ("lan_address", "wan_address", "voucher", "firewall_rule"):
         Table(table, metadata, numbered())
-    found = {item.table: item for item in read(metadata, rules=rules.default_rules("lan")).scope.tables}
+    found = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
     assert found["interface"].rows == "kind <> 'lan'"
     assert "LAN" in found["interface"].why
     assert {name: item.kind for name, item in found.items() if name != "interface"} == {

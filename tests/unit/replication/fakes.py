@@ -1,0 +1,18 @@
+"""The base of the fake replicators, which answer by wire name."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
+
+
+class FakeWorker:
+    def alive(self) -> bool:
+        return True
+
+    def send(self, request: WorkerRequest[Any], timeout_s: float | None = None) -> Any:
+        return self.ask(request.wire_name, timeout_s or request.default_timeout_s, **request.to_json())
+
+    def ask(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
+        raise NotImplementedError
