@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from ..agent.manager import START_TIMEOUT_S, WorkerManager
 from ..agent.scheduler import Periodic
-from ..agent.workers import ArbiterProcess
+from ..agent.workers import WorkerProcess
 from ..alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
@@ -20,7 +19,6 @@ from . import api
 from .config import ArbiterConfig
 
 SET_UP_INTERVAL_S = 2.0
-SET_UP_TIMEOUT_S = 5.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
 AWAY_ALARM_S = 15.0
 REMEDY = Sentence(
@@ -29,7 +27,7 @@ REMEDY = Sentence(
 )
 
 
-class ArbiterManager(WorkerManager[ArbiterProcess]):
+class ArbiterManager(WorkerManager[WorkerProcess]):
     """Runs the worker, which also probes the arbiter while no decision needs it."""
 
     NOT_READY = logging.INFO, "The arbiter is not available yet"
@@ -46,6 +44,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         self._stated = stated
         self._client = client
         self._is_member = is_member
+        self._is_configured = False
 
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
@@ -53,31 +52,24 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def _first_set_up(self) -> None:
         self.set_up(START_TIMEOUT_S)
 
-    def set_up(self, within_s: float = SET_UP_TIMEOUT_S) -> str:
+    def set_up(self, within_s: float | None = None) -> str:
         """Start the worker if necessary, and give it the arbiter's address."""
         with self._setting_up():
-            self._ensure_running()
-            if self._in_force is None:
-                wanted = {"stated": self._stated.to_json()}
-                self._worker.ask("configure", within_s, **wanted)
-                self._in_force = wanted
+            if self._ensure_running():
+                self._is_configured = False
+            if not self._is_configured:
+                self._worker.send(api.Configure(stated=self._stated.to_json()), within_s)
+                self._is_configured = True
         return "answers" if self._client.answers else "does not answer"
 
     @provides(api.STATUS)
-    def section(self, snapshot: Snapshot) -> dict[str, Any]:
-        return self.status(snapshot["arbiter"])
-
-    def status(self, word: str | None) -> dict[str, Any]:
-        """Return the arbiter's part of the status.
-
-        :param word: its last reply in the pending decision; None if there is none.
-        """
+    def status(self, snapshot: Snapshot) -> api.ArbiterStatus:
         return {
             "required": self._stated.required,
             "answers": self._client.answers is True,
             "since_s": round(boot_time_s() - self._client.since, 1),
             "text": self._why_not(),
-            "word": word,
+            "word": snapshot["arbiter"],
         }
 
     def update_alarms(self) -> None:
@@ -101,7 +93,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         )
 
     def preflight(self) -> Iterator[Finding]:
-        """Does it answer this gateway?"""
+        """Yield a finding if the arbiter does not answer this gateway."""
         if self._client.answers is not True:
             yield Finding(
                 "arbiter",

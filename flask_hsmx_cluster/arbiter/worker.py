@@ -1,7 +1,7 @@
 """The arbiter worker: acquires the etcd key on request, and probes etcd while idle.
 
-The heartbeat loop's requests arrive on the ``prompt`` socket, and replies include the time at which etcd was asked. The
-configuration arrives on ``patient``.
+The heartbeat loop's requests arrive on the fast socket, and replies include the time at which etcd was asked. The
+configuration arrives on the slow one.
 """
 
 from __future__ import annotations
@@ -11,17 +11,30 @@ import queue
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any
+from enum import Enum, auto
 
-from ..errors import ClusterError, ConfigError, cause_of
+from ..core.rpc.dispatch import handles
+from ..core.rpc.worker_api import AcquireGrant, ArbiterReachabilityEvent, ArbiterVerdict, GrantEvent, ReleaseGrant
+from ..errors import ConfigError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
+from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from .api import Configure
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
 
 #: Probe interval while idle.
 LOOK_INTERVAL_S = 5.0
+
+
+class _Task(Enum):
+    """What the main thread does besides the heartbeat loop's requests."""
+
+    PROBE = auto()
+    EXIT = auto()
+
+
+_Work = AcquireGrant | ReleaseGrant | _Task
 
 
 class ArbiterWorker:
@@ -30,84 +43,78 @@ class ArbiterWorker:
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._prompt = prompt
         self._patient = patient
-        self._messages: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
+        self._dispatcher = WorkerDispatcher(self)
+        self._queue: queue.SimpleQueue[_Work] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
         self._reported: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
 
     def run(self) -> None:
         """Serve both sockets until the agent closes one."""
-        for channel, serve in ((self._prompt, self._messages.put), (self._patient, self._configure)):
-            threading.Thread(target=self._read, args=(channel, serve), daemon=True).start()
-        probe_at = boot_time_s()
+        for serve in (self._read_fast_socket, self._serve_slow_socket):
+            threading.Thread(target=serve, daemon=True).start()
         while True:
             try:
-                message = self._messages.get(timeout=max(0.0, probe_at - boot_time_s()))
+                pending = [self._queue.get(timeout=LOOK_INTERVAL_S), *self._drain_queue()]
             except queue.Empty:
-                self._try(self._probe)
-            else:
-                waiting = [message, *self._drain()]
-                if None in waiting:
-                    return
-                for number, request in enumerate(waiting):
-                    later = {other["verb"] for other in waiting[number + 1 :] if other}
-                    if request and not (request["verb"] == "ask" and later & {"ask", "leave"}):
-                        self._carry_out(request)
-            probe_at = boot_time_s() + LOOK_INTERVAL_S
+                pending = [_Task.PROBE]
+            if _Task.EXIT in pending:
+                return
+            for index, work in enumerate(pending):
+                is_superseded = any(later is not _Task.PROBE for later in pending[index + 1 :])
+                if isinstance(work, _Task):
+                    self._try(self._probe)
+                elif isinstance(work, ReleaseGrant):
+                    self.release_grant()
+                elif not is_superseded:
+                    self.acquire_grant(work)
 
-    def _read(self, channel: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
-        while (message := channel.read()) is not None:
-            serve(message)
-        self._messages.put(None)
+    def _read_fast_socket(self) -> None:
+        """Queue the heartbeat loop's requests. They are not checked, because a failover waits for them."""
+        while (message := self._prompt.read()) is not None:
+            if message["verb"] == AcquireGrant.wire_name:
+                self._queue.put(AcquireGrant(**message["arguments"]))
+            elif message["verb"] == ReleaseGrant.wire_name:
+                self._queue.put(ReleaseGrant())
+        self._queue.put(_Task.EXIT)
 
-    def _configure(self, message: dict[str, Any]) -> None:
+    def _serve_slow_socket(self) -> None:
+        self._dispatcher.serve(self._patient)
+        self._queue.put(_Task.EXIT)
+
+    def _drain_queue(self) -> Iterator[_Work]:
+        """Yield all that is queued, so that superseded requests can be skipped."""
+        with suppress(queue.Empty):
+            while True:
+                yield self._queue.get_nowait()
+
+    @handles(Configure)
+    def configure(self, request: Configure) -> None:
         """Apply the configuration, and report unusable certificate files immediately."""
-        answer: dict[str, Any] = {"ok": True, "result": {}}
+        self._etcd = Etcd(ArbiterConfig.from_json(request.stated))
+        self._queue.put(_Task.PROBE)
         try:
-            etcd = Etcd(ArbiterConfig.from_json(message["arguments"]["stated"]))
-            self._etcd = etcd
-            etcd.context()
+            self._etcd.context()
         except OSError as error:
-            problem = ConfigError(
+            raise ConfigError(
                 f"The certificates for the arbiter cannot be used: {cause_of(error)}.",
                 "Check HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY. The agent's user must be able "
                 "to read the files.",
-            )
-            answer = {"ok": False, "error": problem.as_dict()}
-        except ClusterError as error:
-            answer = {"ok": False, "error": error.as_dict()}
-        self._patient.write({"id": message["id"], "verb": message["verb"], **answer})
-        self._messages.put({"verb": "look"})
+            ) from None
 
-    def _drain(self) -> Iterator[dict[str, Any] | None]:
-        """Drain the queue, so that superseded requests can be skipped."""
-        with suppress(queue.Empty):
-            while True:
-                yield self._messages.get_nowait()
+    def acquire_grant(self, request: AcquireGrant) -> None:
+        requested_at = boot_time_s()
+        verdict: ArbiterVerdict = "silent"
 
-    def _carry_out(self, message: dict[str, Any]) -> None:
-        match message["verb"]:
-            case "ask":
-                arguments = message["arguments"]
-                self._ask(arguments["turn"], arguments["key"], arguments["owner"], arguments["ttl_s"])
-            case "leave":
-                self._leave()
-            case "look":
-                self._try(self._probe)
-
-    def _ask(self, turn: int, key: str, owner: str, ttl_s: int) -> None:
-        at = boot_time_s()
-        word = "silent"
-
-        def hold() -> None:
-            nonlocal word
+        def hold_key() -> None:
+            nonlocal verdict
             if self._etcd is None:
                 raise NoAnswer(Sentence("its address is not configured yet"))
-            word = "granted" if self._etcd.hold(key, owner, ttl_s) else "denied"
+            verdict = "granted" if self._etcd.hold(request.key, request.owner, request.ttl_s) else "denied"
 
-        self._try(hold)
-        self._prompt.write({"event": "answer", "turn": turn, "word": word, "at": at})
+        self._try(hold_key)
+        self._prompt.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
 
-    def _leave(self) -> None:
+    def release_grant(self) -> None:
         """Release the key. Errors are left to the next probe."""
         if self._etcd is not None:
             with suppress(NoAnswer):
@@ -121,12 +128,12 @@ class ArbiterWorker:
         """Run a request, and report any change of etcd's availability to the agent."""
         try:
             work()
-            now = True, ""
+            reachability = True, ""
         except NoAnswer as error:
-            now = False, error.message[:300]
-        if self._etcd is not None and now != self._reported:
-            self._reported = now
-            self._prompt.write({"event": "seen", "answers": now[0], "text": now[1]})
+            reachability = False, error.message[:300]
+        if self._etcd is not None and reachability != self._reported:
+            self._reported = reachability
+            self._prompt.write(ArbiterReachabilityEvent(event="seen", answers=reachability[0], text=reachability[1]))
 
 
 def main() -> None:

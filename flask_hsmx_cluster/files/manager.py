@@ -12,28 +12,54 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import NoReturn
 
 from ..agent.cluster import Cluster
-from ..agent.manager import WorkerManager, problem_status
+from ..agent.config import AgentConfig
+from ..agent.manager import WorkerManager
 from ..agent.scheduler import Periodic
-from ..agent.workers import FilesDown, FilesProcess
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
 from ..core.health.status import provides
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.rpc.request import PeerRequest, Reply
 from ..errors import PeerUnavailable, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.http_client import PeerRoute
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC, routes_between
+from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
 from ..readiness import Proof
 from ..sentence import Sentence
-from . import api, peer_replies
-from .config import Files, Way, way
+from ..services.participant_config import DIRECT_LINKS, ParticipantPlan
+from ..settings.model import Settings
+from . import api
+from .config import STEPS_SOCKET, Files, Way, way
+from .peer_api import (
+    Credentials,
+    CredentialsReply,
+    DigestsReply,
+    ExchangeCredentials,
+    ExchangeDigests,
+    PullChanges,
+    TreeDetails,
+)
 from .preflight import LOGIN_REMEDY, host_key, login_problem
+from .process import FilesDown, FilesProcess
 from .proof import MAX_LAG_S, Comparison, Evidence
 from .status import Seen, tree_state
 from .tree_alarms import tree_alarms
+from .worker_api import (
+    AllowDeletions,
+    Configure,
+    FileSyncSetup,
+    GetReport,
+    OwnKeys,
+    PeerKeys,
+    Pull,
+    RevokeAccess,
+    WorkerReport,
+)
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
@@ -72,16 +98,29 @@ class FilesManager(WorkerManager[FilesProcess]):
     :param soon: has a job run now.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        worker: FilesProcess,
+        soon: Callable[[str], None],
+    ) -> None:
         super().__init__(worker, self._listen)
         self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         self._rpc = rpc
         self._soon = soon
-        self._files = Files.from_json(cluster.config.files)
+        self._files = Files.from_json(config.files)
+        self._configuration: Configure | None = None  # the last one that the worker has accepted
         self._configured_at = self._facts_at = float("-inf")
-        self._own: dict[str, str] = {}
-        self._peer_facts: dict[str, str] | None = None
-        self._changes: deque[dict[str, Any]] = deque(maxlen=MAX_NEWS)
+        self._own: OwnKeys | None = None
+        self._peer_facts: Credentials | None = None
+        self._changes: deque[PullChanges] = deque(maxlen=MAX_NEWS)
         self._mark: tuple[str, int] | None = None  # the last change that the peer has reported
         self._passed = threading.Event()
         self._hearing: object = None
@@ -89,11 +128,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._evidence = self._no_evidence()
         self._proven_at: dict[str, float] = {}  # by tree: when its proof last held, or had a reason not to
         self._settled_at = boot_time_s()
-        self.registry = AlarmRegistry(cluster.store.record)
+        self.registry = AlarmRegistry(store.record)
         self._recorded: dict[str, str] = {}
-        rpc.handle("files_facts", self._on_facts)
-        rpc.handle("files_state", self._on_state)
-        rpc.handle("files_changed", self._on_changed)
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -102,6 +138,12 @@ class FilesManager(WorkerManager[FilesProcess]):
             COMPARE: (self._compare_interval_s, self.compare),
             WHOLE: (float(self._files.every_s), self.whole_pass),
         }
+
+    def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
+        """A role change waits for files only if the firmware declares services that could write them."""
+        if not self._config.services:
+            return None
+        return ParticipantPlan(FileSyncSetup(str(Path(self._config.state_dir, STEPS_SOCKET))), delays_handover=True)
 
     # -- set-up -----------------------------------------------------------------------------------------------
 
@@ -114,15 +156,14 @@ class FilesManager(WorkerManager[FilesProcess]):
             self.update_alarms()
 
     def _set_up(self) -> str:
-        revision_state = self._cluster.revision_state()
-        state_dir = self._cluster.config.state_dir
-        if revision_state is None or not self._cluster.has_peer(revision_state):
+        state_dir = self._config.state_dir
+        if self._cluster.peer() is None:
             if has_keys(state_dir):
                 self._ensure_running()
-                self._worker.ask("forget", state_dir=state_dir)  # nobody may log in any more
+                self._worker.send(RevokeAccess(state_dir=state_dir))
             if self._worker.alive():
                 self._worker.stop()
-            self._in_force = None
+            self._configuration = None
             self._peer_facts = None
             self._mark = None
             self._seen = Seen()
@@ -140,6 +181,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return f"{role}, over {self._way()}"
 
     def _listen(self) -> None:
+        self._configuration = None
         self._mark = None
         self._evidence = self._no_evidence()
         self._hearing = hearing = object()
@@ -147,47 +189,46 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
-        facts = self._peer_facts or {"key": "", "host_key": "", "secret": ""}
-        wanted: dict[str, Any] = {
-            "files": self._cluster.config.files,
-            "state_dir": self._cluster.config.state_dir,
-            "role": role,
-            "way": self._way(),
-            "own": own,
-            "peer": {**facts, "addresses": remote},
-        }
-        former = self._in_force
+        credentials = self._peer_facts or Credentials(key="", host_key="", secret="")
+        wanted = Configure(
+            files=self._config.files,
+            state_dir=self._config.state_dir,
+            role=role,
+            way=self._way(),
+            own=own,
+            peer=PeerKeys(**credentials, addresses=tuple(remote)),
+        )
+        former = self._configuration
         if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
             return False
         try:
-            keys = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
+            keys = self._worker.send(wanted)
         except FilesDown:
             self._worker.stop()  # it hangs; the next set-up starts it
             raise
         if keys != self._own:  # a lost key was replaced
             self._own = keys
             self._facts_at = float("-inf")
-        if former is None or former["role"] != role:
+        if former is None or former.role != role:
             self._evidence = self._no_evidence()
             self._settled_at = boot_time_s()
-        self._in_force = wanted
+        self._configuration = wanted
         self._configured_at = boot_time_s()
         ready = bool(self._peer_facts)
-        return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
+        return ready and (former is None or (former.role, former.peer) != (role, wanted.peer))
 
     def _way(self) -> Way:
-        peer = self._cluster.store.peer()
-        return way(self._cluster.config.firmware_version, peer.firmware if peer else "")
+        peer = self._store.peer()
+        return way(self._config.firmware_version, peer.firmware if peer else "")
 
     def _routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""
-        revision_state = self._cluster.require_revision_state()
-        settings = revision_state.applied.settings
+        settings = self._cluster.require_settings()
         node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
         found = routes_between(settings, node_id, peer.node_id) if peer else {}
-        kinds = [kind for kind in ("sync", "backup") if kind in found]
-        return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.heartbeat.snapshot()["paths"])]
+        kinds = [kind for kind in DIRECT_LINKS if kind in found]
+        return [found[kind] for kind in self._cluster.best_first(kinds, self._heartbeat.snapshot()["paths"])]
 
     def _exchange_facts(self) -> None:
         failing = any(result["error"] for result in self._seen.shown.get("results", {}).values())  # a new host key?
@@ -196,39 +237,39 @@ class FilesManager(WorkerManager[FilesProcess]):
             return
         self._facts_at = boot_time_s()
         try:
-            answer = self._ask_peer("files_facts", facts=self._facts())
+            self._peer_facts = self._ask_peer(ExchangeCredentials(facts=self._facts()))["facts"]
+        except UnreadableReply:
+            raise  # it becomes an alarm
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not sent its keys: %s", error.message)
-            return
-        self._peer_facts = peer_replies.facts(answer.get("facts"))
 
-    def _ask_peer(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Ask the other gateway. It understands no request about files if it declares no directories."""
+    def _ask_peer(self, request: PeerRequest[Reply]) -> Reply:
+        """Send a request to the other gateway. It knows none about files if it declares no directories."""
         try:
-            answer = self._rpc.ask(verb, timeout_s=3.0, **arguments)
+            reply = self._rpc.send(request)
         except RequestRefused as error:
-            self._seen.peer_has_none = error.message == NOT_UNDERSTOOD
+            self._seen.peer_has_none = isinstance(error, UnknownRequest)
             if self._seen.peer_has_none:
                 now = boot_time_s()
                 for evidence in self._evidence.values():
                     evidence.record_comparison(Comparison(now, declared=False), now)
             raise
         self._seen.peer_has_none = False
-        return answer
+        return reply
 
-    def _facts(self) -> dict[str, str]:
+    def _facts(self) -> Credentials:
         if not self._own:
             raise RequestRefused(
                 Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
             )
         return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
 
-    def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        facts = peer_replies.facts(arguments.get("facts"))
+    @handles(ExchangeCredentials)
+    def exchange_credentials(self, request: ExchangeCredentials) -> CredentialsReply:
         own = self._facts()
         self._seen.peer_has_none = False
-        if facts != self._peer_facts:
-            self._peer_facts = facts
+        if request.facts != self._peer_facts:
+            self._peer_facts = request.facts
             self._soon(SET_UP)
         return {"facts": own}
 
@@ -246,7 +287,11 @@ class FilesManager(WorkerManager[FilesProcess]):
             for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
                     self._seen.changed(message["trees"])
-                    self._changes.append(message)
+                    self._changes.append(
+                        PullChanges(
+                            incarnation=message["incarnation"], revision=message["revision"], trees=message["trees"]
+                        )
+                    )
                     self._soon(CHANGES)
                     self._soon(COMPARE)
                 else:  # a pass has ended, or somebody else has changed a file on the passive gateway
@@ -260,36 +305,35 @@ class FilesManager(WorkerManager[FilesProcess]):
             return "this gateway is not active"
         count = 0
         while self._changes:
-            message = self._changes[0]
-            arguments = {key: message[key] for key in ("incarnation", "revision", "trees")}
+            change = self._changes[0]
             try:
-                self._rpc.ask("files_changed", timeout_s=3.0, **arguments)
+                self._rpc.send(change)
             except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
                 self._changes.clear()
                 return f"not reported: {error.message}"
-            if self._changes and self._changes[0] is message:
+            if self._changes and self._changes[0] is change:
                 self._changes.popleft()
             count += 1
         return f"{count} reported"
 
-    def _on_changed(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        incarnation, revision, trees = peer_replies.changes(arguments)
+    @handles(PullChanges)
+    def pull_changes(self, request: PullChanges) -> None:
+        trees = request.trees
         mark = self._mark
-        self._mark = (incarnation, revision)
+        self._mark = (request.incarnation, request.revision)
         self._seen.changed(trees)
         if self._cluster.role() == "passive" and self._peer_facts:
-            missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
+            missed = mark is None or mark[0] != request.incarnation or request.revision > mark[1] + 1
             self._seen.reported(trees.keys() & self._names(), boot_time_s())
             for name in trees.keys() & self._evidence.keys():
                 self._evidence[name].record_change(boot_time_s())
             self._pull(trees)
             if missed:
                 self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
-        return {}
 
-    def _pull(self, trees: peer_replies.Paths, repair: bool = False) -> None:
-        routes = [[route.local, route.remote] for route in self._routes()]
-        self._worker.ask("pull", routes=routes, trees=trees, repair=repair)
+    def _pull(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
+        routes = [(route.local, route.remote) for route in self._routes()]
+        self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
     def _names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
@@ -298,7 +342,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def whole_pass(self) -> str:
         """On the passive gateway: look at everything, and pull what differs."""
-        if self._cluster.role() != "passive" or not self._peer_facts or not self._in_force:
+        if self._cluster.role() != "passive" or not self._peer_facts or not self._configuration:
             return "nothing to pull"
         try:
             there = self._ask_state()
@@ -323,7 +367,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def compare(self) -> str:
         """See whether both gateways have the same files; on the passive one, pull what differs."""
-        if not self._worker.alive() or not self._in_force:
+        if not self._worker.alive() or not self._configuration:
             return "nothing to compare"
         began_at = boot_time_s()
         evidence = self._evidence
@@ -337,7 +381,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                 evidence[name].record_doubt(began_at)
             return f"not now: {error.message}"
         equal = {name: self._seen.matches(name) for name in there}
-        self._worker.ask("look", 5.0, there=there)  # it learns which files are replicas, or scans for a difference
+        self._worker.send(GetReport(there=there))  # it learns which files are replicas, or scans for a difference
         self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
         for name in report["trees"] if there else ():
             evidence[name].record_comparison(self._comparison(name, report, began_at), began_at)
@@ -350,10 +394,10 @@ class FilesManager(WorkerManager[FilesProcess]):
             return f"{sum(equal.values())} of {len(self._names())} identical"
         return f"different: {', '.join(differing)}"
 
-    def _comparison(self, name: str, report: dict[str, Any], began_at: float) -> Comparison:
+    def _comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
         if name not in self._seen.there:
             return Comparison(began_at, declared=False)
-        details = self._seen.details.get(name, peer_replies.Details())
+        details = self._seen.details.get(name, TreeDetails())
         result = report.get("results", {}).get(name, {})
         fault = ""
         if not report["trees"][name]["digest"]:
@@ -373,7 +417,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             complete=name in report.get("complete", ()),
         )
 
-    def _pull_if_due(self, name: str, report: dict[str, Any], evidence: Evidence) -> None:
+    def _pull_if_due(self, name: str, report: WorkerReport, evidence: Evidence) -> None:
         """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
         now = boot_time_s()
         equal = self._seen.is_alike(name)
@@ -396,29 +440,30 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         results = self._seen.shown.get("results", {})
         questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
-        answer = self._ask_peer("files_state", questions=questions, **_state(self._seen.shown))
-        if answer.get("role") != "active":
+        report = self._seen.shown
+        reply = self._ask_peer(
+            ExchangeDigests(questions=questions, trees=_digests_of(report), details=_details_of(report))
+        )
+        if reply.role != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
-        there = peer_replies.trees(answer.get("trees"))
-        self._seen.details = peer_replies.details(answer.get("details"))
-        self._seen.there = there
-        return there
+        self._seen.details = reply.details
+        self._seen.there = reply.trees
+        return reply.trees
 
-    def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        theirs = peer_replies.trees(arguments.get("trees"))
-        details = peer_replies.details(arguments.get("details"))
-        questions = peer_replies.questions(arguments.get("questions"))
+    @handles(ExchangeDigests)
+    def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
+        theirs = request.trees
         report = self._look(theirs)
         if self._cluster.role() == "active":
             self._seen.there = theirs
-            self._seen.details = details
-            self._seen.questions = questions
+            self._seen.details = request.details
+            self._seen.questions = request.questions
             equal = {name: self._seen.matches(name) for name in theirs}
             self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
-        return {"role": self._cluster.role(), **_state(report)}
+        return DigestsReply(self._cluster.role(), _digests_of(report), _details_of(report))
 
-    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        found = self._worker.ask("look", 5.0, there=there)
+    def _look(self, there: dict[str, str] | None = None) -> WorkerReport:
+        found = self._worker.send(GetReport(there=there))
         self._seen.shown = found
         self._record(found)
         return found
@@ -426,10 +471,10 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- proofs -----------------------------------------------------------------------------------------------
 
     def proofs(self) -> list[Proof]:
-        revision_state = self._cluster.revision_state()
-        if self._cluster.role() != "passive" or revision_state is None or not self._cluster.has_peer(revision_state):
+        if self._cluster.role() != "passive" or self._cluster.peer() is None:
             return []
-        is_set_up = (self._in_force or {}).get("role") == "passive" and self._worker.alive()
+        configuration = self._configuration
+        is_set_up = configuration is not None and configuration.role == "passive" and self._worker.alive()
         evidence = self._evidence if is_set_up else self._no_evidence()
         problem = self._problem.message if self._problem else ""
         return [evidence[name].proof(boot_time_s(), problem) for name in self._names()]
@@ -448,7 +493,8 @@ class FilesManager(WorkerManager[FilesProcess]):
             time.sleep(DELIVERY_POLL_INTERVAL_S)
         return True
 
-    def sync_now(self) -> dict[str, Any]:
+    @handles(api.SyncFiles)
+    def sync_files(self) -> api.SyncResult:
         """Start a full pass.
 
         :raises RequestRefused: this gateway is not passive.
@@ -460,20 +506,22 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._soon(WHOLE)
         return {"begun": True}
 
-    def allow(self, tree: str) -> dict[str, Any]:
+    @handles(api.AllowDeletions)
+    def allow_deletions(self, request: api.AllowDeletions) -> api.AllowedDeletions:
         """Approve exactly the deletions that are pending.
 
         :raises RequestRefused: none wait.
         """
+        tree = request.tree
         waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
                 Sentence("Approve deletions on the passive gateway."),
             )
-        self._worker.ask("allow", tree=tree, deletions=waiting)
+        self._worker.send(AllowDeletions(tree=tree, deletions=waiting))
         text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)
-        self._cluster.store.record("files_allowed", "info", text)
+        self._store.record("files_allowed", "info", text)
         self._pull({tree: None})
         return {"allowed": waiting}
 
@@ -484,19 +532,15 @@ class FilesManager(WorkerManager[FilesProcess]):
         return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
 
     @provides(api.STATUS)
-    def status(self) -> dict[str, Any]:
-        """Return what the verb ``status`` shows."""
+    def status(self) -> api.FilesStatus:
         role = self._cluster.role()
         problem = self._problem
-        shown = self._seen.shown
-        progress = shown.get("progress")
-        if progress:
-            progress = {key: progress[key] for key in ("tree", "files", "size", "of_files", "of_size")}
         return {
             "role": role,
             "way": self._way(),
-            **problem_status(problem),
-            "progress": progress,
+            "problem": problem.message if problem else "",
+            "remedy": problem.remedy if problem else "",
+            "progress": _copy_progress(self._seen.shown),
             "trees": [tree_state(tree.name, tree.path, role, self._seen, boot_time_s()) for tree in self._files.trees],
         }
 
@@ -512,14 +556,13 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def alarms(self) -> Iterator[Alarm]:
         problem = self._problem
-        revision_state = self._cluster.revision_state()
-        if revision_state is None or not self._cluster.has_peer(revision_state):
+        if self._cluster.peer() is None:
             return
         if problem is not None:
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
+        if self._way() == "ssh" and (wrong := login_problem(self._config.state_dir, host_key(self._files))):
             yield Alarm(
                 "files_login",
                 "warning",
@@ -541,7 +584,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
             or is_explained
             or (progress and now - progress["began_at"] > LONG_PASS_S)
-            or (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") != "active"
+            or not self._is_peer_active()
         ):
             self._proven_at[name] = now
         elif now - self._proven_at.setdefault(name, now) > UNPROVEN_TIMEOUT_S:
@@ -552,7 +595,11 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
             )
 
-    def _record(self, found: dict[str, Any]) -> None:
+    def _is_peer_active(self) -> bool:
+        peer = self._heartbeat.snapshot()["peer"]
+        return peer is not None and peer["role"] == "active"
+
+    def _record(self, found: WorkerReport) -> None:
         """Record one event for each set of archived files."""
         for name, result in (found.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
@@ -562,25 +609,45 @@ class FilesManager(WorkerManager[FilesProcess]):
                     "on this gateway, were archived.",
                     name=name,
                 )
-                self._cluster.store.record("files_aside", "info", text, [result["aside"]])
+                self._store.record("files_aside", "info", text, [result["aside"]])
 
 
-def _state(report: dict[str, Any]) -> dict[str, Any]:
-    """Return what the peer is told of the worker's report."""
-    trees = report.get("trees", {})
+class FilesNotDeclared:
+    """Refuses the operator's requests on a gateway that has no files to synchronise."""
+
+    @handles(api.SyncFiles)
+    @handles(api.AllowDeletions)
+    def refuse(self) -> NoReturn:
+        raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
+
+
+def _copy_progress(report: WorkerReport) -> api.CopyProgress | None:
+    progress = report.get("progress")
+    if not progress:
+        return None
+    return api.CopyProgress(
+        tree=progress["tree"],
+        files=progress["files"],
+        size=progress["size"],
+        of_files=progress["of_files"],
+        of_size=progress["of_size"],
+    )
+
+
+def _digests_of(report: WorkerReport) -> dict[str, str]:
+    return {name: summary["digest"] for name, summary in report.get("trees", {}).items()}
+
+
+def _details_of(report: WorkerReport) -> dict[str, TreeDetails]:
     now = boot_time_s()
-    details = {
-        name: peer_replies.Details(
+    return {
+        name: TreeDetails(
             modes=summary.get("modes", ""),
             age_s=int(max(0.0, now - report.get("checked_at", {}).get(name, now))),
             unreadable=bool(summary["unreadable_count"]),
             links=tuple(fingerprint for _path, fingerprint in summary.get("links", ())),
         )
-        for name, summary in trees.items()
-    }
-    return {
-        "trees": {name: summary["digest"] for name, summary in trees.items()},
-        "details": {name: asdict(tree) for name, tree in details.items()},
+        for name, summary in report.get("trees", {}).items()
     }
 
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 from ..linux.clock import boot_time_s
+from ..services.interface import Participant, Transition
 from ..services.orchestrator import MAX_BEFORE_S
-from ..services.participant import Transition
+from ..values import read
+from .worker_api import FILE_SYNC, FileSyncSetup
 
 #: Timeout of a step, s; less than the orchestrator allows.
 WAITED_S = 0.45
@@ -22,17 +23,18 @@ BRIEFLY_S = 0.1
 LEFT_S = 0.25
 
 
-class DeclaredFiles:
-    """The participant. Its configuration names the files worker's ``socket``; empty: no files are declared."""
+class DeclaredFiles(Participant):
+    """Passes the steps of a role change to the files worker, and waits for them."""
 
-    name = "files"
+    name = FILE_SYNC.name
+    order = 40
 
     def __init__(self, situation: Transition) -> None:
         self._situation = situation
         self._socket = ""
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._socket = setup.get("socket", "")
+    def configure(self, data: Mapping[str, object]) -> None:
+        self._socket = read(FileSyncSetup, data).socket
 
     def before_active(self) -> None:
         """End all copying: a file that is replaced after a service has opened it would get none of its writes."""
@@ -47,18 +49,6 @@ class DeclaredFiles:
         """The addresses wait no more: make sure that copying has ended before most services start."""
         self._step(b"before_active", WAITED_S)
 
-    def after_passive(self) -> None:
-        pass
-
-    def stop_now(self) -> None:
-        pass
-
-    def tick(self, now_s: float) -> None:
-        pass
-
-    def status(self) -> dict[str, Any]:
-        return {}
-
     def _step(self, step: bytes, limit_s: float) -> None:
         if self._socket:  # a dead or hanging files worker has its own alarm
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
@@ -66,3 +56,7 @@ class DeclaredFiles:
                 line.connect(self._socket)
                 line.send(step)
                 line.recv(1)
+
+
+def create_participants(transition: Transition) -> list[Participant]:
+    return [DeclaredFiles(transition)]

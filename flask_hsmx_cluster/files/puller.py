@@ -13,13 +13,13 @@ import tempfile
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined, printable_only
+from ..values import write
 from . import dry_run
 from .archive import Archive, private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree
@@ -28,6 +28,7 @@ from .modes import apply_mode
 from .rsync import Source, pull
 from .state_files import StateFiles
 from .status import ACCESS_REMEDY
+from .worker_api import PullReport
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
@@ -253,15 +254,15 @@ class Puller:
             self._running[name] = PullProgress(name, whole=paths is None)
             return self._trees[name], paths, repair
 
-    def as_dict(self) -> dict[str, Any]:
+    def report(self) -> PullReport:
         with self._lock:
             progress = next(iter(self._running.values()), None)  # the oldest
             in_full_pass = {name for name, whole in self._wanted if whole} | {
                 name for name, run in self._running.items() if run.whole
             }
         return {
-            "results": {name: asdict(result) for name, result in list(self.results.items())},
-            "progress": asdict(progress) if progress else None,
+            "results": {name: write(result) for name, result in list(self.results.items())},
+            "progress": write(progress) if progress else None,
             "busy": self.busy,
             "in_full_pass": list(in_full_pass),
             "pulled_at": dict(self._pulled_at),

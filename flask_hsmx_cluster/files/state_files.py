@@ -12,7 +12,6 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from ..errors import ClusterError, cause_of
@@ -22,25 +21,13 @@ from ..sentence import Sentence
 from .config import Tree, is_below, path_rules, rsync_rules, unusable_target
 from .rsync import USER, serve_text
 from .ssh import authorized_keys, known_hosts, public_key, serve_command
+from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
 #: Backups kept per tree.
 MAX_ASIDES = 10
 #: Matches the names of backups. Other entries belong to an administrator and are kept.
 _BACKUP = re.compile(r"\d{6,18}-")
-
-
-@dataclass(frozen=True)
-class PeerKeys:
-    """The peer's credentials and addresses.
-
-    :param key: its client's public key; ``host_key``: its sshd's; ``secret``: its rsync daemon's password.
-    """
-
-    key: str = ""
-    host_key: str = ""
-    secret: str = ""
-    addresses: tuple[str, ...] = ()
 
 
 class StateFiles:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from ..sentence import Sentence
-from .peer_replies import Details
+from .api import LastPass, TreeStatus
+from .peer_api import TreeDetails
+from .worker_api import PullResultJson, WorkerReport
 
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
@@ -31,11 +32,11 @@ class Seen:
     :param questions: the number of deletions that await approval on the peer, by tree.
     """
 
-    shown: dict[str, Any] = field(default_factory=dict)
+    shown: WorkerReport = field(default_factory=lambda: WorkerReport())
     there: dict[str, str] = field(default_factory=dict)
-    details: dict[str, Details] = field(default_factory=dict)
+    details: Mapping[str, TreeDetails] = field(default_factory=dict)
     peer_has_none: bool = False
-    questions: dict[str, int] = field(default_factory=dict)
+    questions: Mapping[str, int] = field(default_factory=dict)
     lock: threading.Lock = field(default_factory=threading.Lock)
     _equal: dict[str, bool] = field(default_factory=dict)
     _unlike: dict[str, float] = field(default_factory=dict)
@@ -94,7 +95,7 @@ class Seen:
         return True
 
 
-def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[str, Any]:
+def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> TreeStatus:
     """Return the status of a tree.
 
     Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
@@ -103,11 +104,11 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
     """
     here = seen.shown.get("trees", {}).get(name)
     result = seen.shown.get("results", {}).get(name) or {}
-    progress = seen.shown.get("progress") or {}
+    progress = seen.shown.get("progress")
     passive = role == "passive"
     error = result.get("error", "")
     remedy = result.get("remedy", "")
-    recovers = bool(progress.get("of_files"))  # a mere retry must not end the alarm
+    recovers = bool(progress and progress["of_files"])  # a mere retry must not end the alarm
     if not error and result.get("partly") and not seen.is_alike(name):
         error = result["partly"]
         remedy = ACCESS_REMEDY
@@ -122,7 +123,7 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
         state = "waiting"
     elif name not in seen.there:
         state = "undeclared"
-    elif passive and progress.get("tree") == name and (recovers or not error):
+    elif passive and progress and progress["tree"] == name and (recovers or not error):
         state = "copying"
     elif passive and result.get("asks"):
         state = "asks"
@@ -148,15 +149,17 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
         "error": error if passive else "",
         "remedy": remedy if passive else "",
         "aside": result.get("aside", "") if passive else "",
-        "last": {
-            "ago_s": round(now - result["at"], 1),
-            "seconds": round(result["seconds"], 3),
-            "files": result["files"],
-            "size": result["size"],
-            "deleted": result["deleted"],
-            "whole": result["whole"],
-            "host": result["host"],
-        }
-        if passive and result.get("at")
-        else None,
+        "last": _last_pass(result, now) if passive and result.get("at") else None,
+    }
+
+
+def _last_pass(result: PullResultJson, now: float) -> LastPass:
+    return {
+        "ago_s": round(now - result["at"], 1),
+        "seconds": round(result["seconds"], 3),
+        "files": result["files"],
+        "size": result["size"],
+        "deleted": result["deleted"],
+        "whole": result["whole"],
+        "host": result["host"],
     }

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from ..alarms import Alarm
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from .config import Tree
 from .dry_run import DELETIONS_PART, MAX_DELETIONS
-from .peer_replies import Details
+from .peer_api import TreeDetails
 from .status import ACCESS_REMEDY, Seen, tree_state
+from .worker_api import SummaryJson
 
 
 def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
@@ -123,7 +123,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
         )
 
 
-def _skipped(summary: dict[str, Any], details: Details | None) -> list[str]:
+def _skipped(summary: SummaryJson, details: TreeDetails | None) -> list[str]:
     """Return paths that lead to data here, and would not after a failover."""
     links = [path for path, fingerprint in summary.get("links", ()) if details and fingerprint not in details.links]
     return [*summary.get("unprotected", ()), *links]

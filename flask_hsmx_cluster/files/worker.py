@@ -1,6 +1,6 @@
 """The file worker: watches the declared directories, digests them, and pulls from the active gateway.
 
-The agent's requests arrive on the ``patient`` socket. Changes and finished passes are reported on ``prompt``.
+The agent's requests arrive on the slow socket. Changes and finished passes are reported on the fast one.
 """
 
 from __future__ import annotations
@@ -16,21 +16,33 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
-from ..errors import ClusterError, cause_of
+from ..core.rpc.dispatch import handles
+from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
+from ..values import write
+from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from .config import STEPS_SOCKET, Files, reportable_paths
 from .manifest import Summary
 from .puller import PASSES_AT_ONCE, Puller
 from .rsync import Source, daemon
 from .ssh import remote_shell
-from .state_files import PeerKeys, StateFiles
+from .state_files import StateFiles
 from .tracker import Tracker
+from .worker_api import (
+    AllowDeletions,
+    ChangedEvent,
+    Configure,
+    GetReport,
+    OwnKeys,
+    Pull,
+    PullReport,
+    RevokeAccess,
+    TreeEvent,
+    WorkerReport,
+)
 
 log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
@@ -96,40 +108,20 @@ class FilesWorker:
 
     def run(self) -> None:
         """Serve until the agent disconnects."""
-        while (message := self._patient.read()) is not None:
-            self._patient.write({"id": message["id"], "verb": message["verb"], **self._handle(message)})
+        WorkerDispatcher(self).serve(self._patient)
 
-    def _handle(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        verbs: dict[str, Callable[..., dict[str, Any]]] = {
-            "configure": self._configure,
-            "look": self._look,
-            "pull": self._pull,
-            "allow": self._allow,
-            "forget": self._forget,
-        }
-        try:
-            return {"ok": True, "result": verbs[message["verb"]](**message["arguments"])}
-        except ClusterError as error:
-            return {"ok": False, "error": error.as_dict()}
-        except Exception as error:
-            log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
+    # -- requests ---------------------------------------------------------------------------------------------
 
-    # -- verbs ------------------------------------------------------------------------------------------------
-
-    def _configure(
-        self, files: str, state_dir: str, role: str, way: str, own: list[str], peer: dict[str, Any]
-    ) -> dict[str, Any]:
-        """Apply the declared trees, the role, the transport (``way``) and the peer's credentials.
-
-        :param own: the local address of each link.
-        """
-        declared = Files.from_json(files)
-        keys = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
+    @handles(Configure)
+    def configure(self, request: Configure) -> OwnKeys:
+        declared = Files.from_json(request.files)
+        keys = request.peer
+        role = request.role
+        way = request.way
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError(Sentence("rsync is not installed: files are not copied."), Sentence("Install rsync."))
-        self._state = self._state or StateFiles(state_dir)
+        self._state = self._state or StateFiles(request.state_dir)
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
         if self._puller is None:
@@ -147,16 +139,15 @@ class FilesWorker:
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
-        self._keep_daemons(rsync, own if way == "rsync" and keys.addresses else [], declared.rsync_port)
+        self._keep_daemons(rsync, request.own if way == "rsync" and keys.addresses else [], declared.rsync_port)
         return {"key": key, "secret": secret}
 
-    def _forget(self, state_dir: str) -> dict[str, Any]:
-        """Revoke all access after leaving the cluster."""
+    @handles(RevokeAccess)
+    def revoke_access(self, request: RevokeAccess) -> None:
         self._keep_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
-        StateFiles(state_dir).forget()
-        return {}
+        StateFiles(request.state_dir).forget()
 
     def _keep_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
@@ -175,9 +166,9 @@ class FilesWorker:
                     ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
                 )
 
-    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        """Return the status. ``there`` has the peer's latest digests."""
-        if there is not None:
+    @handles(GetReport)
+    def get_report(self, request: GetReport) -> WorkerReport:
+        if (there := request.there) is not None:
             with self._compared:
                 self._peer_digests = there
                 self._compared.notify_all()
@@ -186,10 +177,10 @@ class FilesWorker:
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
-            "trees": {name: asdict(tracker.summary) for name, tracker in self._trackers.items() if known},
+            "trees": {name: write(tracker.summary) for name, tracker in self._trackers.items() if known},
             "checked_at": {name: tracker.checked_at for name, tracker in self._trackers.items()},
             "now": boot_time_s(),
-            **(self._puller.as_dict() if self._puller else {}),
+            **(self._puller.report() if self._puller else PullReport()),
         }
 
     def _take_digests(self, digests: dict[str, str]) -> None:
@@ -201,17 +192,15 @@ class FilesWorker:
                 self._puller.confirm(name, stamps)
                 self._confirmed[name] = summary
 
-    def _pull(
-        self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
-    ) -> dict[str, Any]:
-        """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
+    @handles(Pull)
+    def pull(self, request: Pull) -> None:
         if self._puller is None or self._state is None or self._files is None:
             raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
         files = self._files
         directory = str(self._state.directory)
         ssh = shutil.which("ssh")
         sources = []
-        for local, host in routes:
+        for local, host in request.routes:
             if self._transport == "ssh":
                 if ssh is None:
                     raise ClusterError(
@@ -221,13 +210,12 @@ class FilesWorker:
             else:
                 password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
-        self._puller.want(sources, trees, repair)
-        return {}
+        self._puller.want(sources, request.trees, request.repair)
 
-    def _allow(self, tree: str, deletions: int) -> dict[str, Any]:
+    @handles(AllowDeletions)
+    def allow_deletions(self, request: AllowDeletions) -> None:
         if self._puller is not None:
-            self._puller.allow(tree, deletions)
-        return {}
+            self._puller.allow(request.tree, request.deletions)
 
     # -- local changes ----------------------------------------------------------------------------------------
 
@@ -249,7 +237,7 @@ class FilesWorker:
     def _pulled(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting
             tracker.catch_up(boot_time_s())
-        self._send(event="pulled", tree=tree)
+        self._send(TreeEvent(event="pulled", tree=tree))
 
     def _deliver(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
@@ -273,13 +261,15 @@ class FilesWorker:
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
                 self._reported_at[tree] = boot_time_s()
                 trees = {tree: reportable_paths(paths)}
-                self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+                self._send(
+                    ChangedEvent(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+                )
             elif self._puller is not None and not self._puller.busy:
-                self._send(event="changed_here", tree=tree)
+                self._send(TreeEvent(event="changed_here", tree=tree))
 
-    def _send(self, **message: Any) -> None:
+    def _send(self, event: ChangedEvent | TreeEvent) -> None:
         with suppress(OSError):  # the main loop notices a disconnected agent
-            self._prompt.write(message)
+            self._prompt.write(event)
 
 
 def _track_or_end(tracker: Tracker) -> None:

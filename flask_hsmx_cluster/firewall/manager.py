@@ -4,33 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
-from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, RequestRefused
 from ..files.config import declared_files
+from ..heartbeat.interface import HeartbeatService
 from ..linux import nftables
-from ..peer.rpc import PeerRPC, routes_between
+from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
 from ..preflight import ports
 from ..preflight.checks import Report
 from ..sentence import Sentence
-from ..services.participant_config import tracks_connections
+from ..services.participant_config import find_conntrackd
+from ..settings.api import PortReport, ReportPorts
 from ..settings.revisions import RevisionState
 from . import api
 from . import rules as firewall_rules
 from .check import allowed, check, closes
 from .nft_table import NftTable, sources_of
+from .peer_api import ProbePorts, ProbeReport
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
 #: How often our table is checked, s: if it is enabled, and otherwise, to remove a leftover.
 TABLE_INTERVAL_S = 5.0
 TABLE_OFF_INTERVAL_S = 3600.0
-#: The other gateway tries ports for a second; it has this long to answer, s.
-TRY_TIMEOUT_S = 6.0
 
 
 class FirewallManager(Manager):
@@ -39,13 +41,22 @@ class FirewallManager(Manager):
     :param shared: whether the database is shared, so that its port is used.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, shared: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        shared: Callable[[], bool],
+    ) -> None:
         self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         self._rpc = rpc
         self._shared = shared
-        self.table = NftTable(cluster.config.firewall == "table", cluster.store.record)
-        rpc.handle("ports", self._tell_ports)
-        rpc.handle("try_ports", self._try_ports)
+        self.table = NftTable(config.firewall == "table", store.record)
 
     def periodic_jobs(self) -> Periodic:
         period_s = TABLE_INTERVAL_S if self.table.wanted else TABLE_OFF_INTERVAL_S
@@ -65,18 +76,12 @@ class FirewallManager(Manager):
 
     def _firmwares(self) -> list[str]:
         """Return the firmware versions of both gateways, as far as they are known; this one's first."""
-        revision_state = self._cluster.revision_state()
-        facts = self._cluster.store.peer()
-        known = (
-            revision_state is not None
-            and facts is not None
-            and revision_state.applied.settings.peer_of(self._cluster.node_id) is not None
-        )
-        return [self._cluster.config.firmware_version, *([facts.firmware] if known and facts else [])]
+        peer_info = self._store.peer() if self._cluster.peer() else None
+        return [self._config.firmware_version, *([peer_info.firmware] if peer_info else [])]
 
     def _own_services(self, connections: bool = False) -> tuple[Service, ...]:
         """Return the ports of this gateway that the other one uses."""
-        config = self._cluster.config
+        config = self._config
         return firewall_rules.services(
             self._firmwares(),
             config.http_port,
@@ -102,7 +107,7 @@ class FirewallManager(Manager):
     # -- the verb ---------------------------------------------------------------------------------------------
 
     @handles(api.GetFirewall)
-    def describe(self, request: api.GetFirewall) -> dict[str, Any]:
+    def get_firewall(self, request: api.GetFirewall) -> api.FirewallReport:
         """Return the rules that this gateway needs, and what its kernel lets in beyond them.
 
         Without addresses in the request, it takes those of the settings in force.
@@ -135,11 +140,11 @@ class FirewallManager(Manager):
             report.checked["ports"] = not closed
 
     def _services(self) -> tuple[Service, ...]:
-        return self._own_services(tracks_connections(self._cluster))
+        return self._own_services(bool(find_conntrackd(self._config)))
 
     def _peers(self) -> list[Peer]:
-        revision_state = self._cluster.revision_state()
-        return list(peers_of(revision_state.applied.settings, self._cluster.node_id)) if revision_state else []
+        settings = self._cluster.settings()
+        return list(peers_of(settings, self._cluster.node_id)) if settings else []
 
     def _look(self, services: Sequence[Service], peers: Sequence[Peer]) -> tuple[list[Finding], bool | None]:
         """Return what the kernel's rules let in, and whether they close anything; None: they cannot be read.
@@ -169,28 +174,28 @@ class FirewallManager(Manager):
         ]
 
     def _heard(self) -> list[str]:
-        return [str(path["kind"]) for path in self._cluster.heartbeat.snapshot()["paths"] if path["state"] == "up"]
+        return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
         """Try each other's ports over every link."""
         cluster = self._cluster
-        settings = cluster.require_revision_state().applied.settings
+        settings = cluster.require_settings()
         own_id = cluster.node_id
         peer = settings.peer_of(own_id)
         assert peer is not None
-        own = cluster.config.node_name
-        port = cluster.config.heartbeat_port
+        own = self._config.node_name
+        port = self._config.heartbeat_port
         there = routes_between(settings, own_id, peer.node_id)
         here = routes_between(settings, peer.node_id, own_id)
         theirs = self._tried()
         heard = None
         try:
-            reply = self._rpc.ask("try_ports", TRY_TIMEOUT_S, services=[service.as_dict() for service in theirs])
-            yield from ports.check_tried(ports.trials_from(reply["tried"]), here, peer.name, own, cluster.config)
-            theirs = ports.services_from(reply["services"])
-            heard = [str(kind) for kind in reply["heard"]]
-        except (ClusterError, KeyError, TypeError, ValueError) as error:
-            why = error.message if isinstance(error, ClusterError) else Sentence("its answer cannot be read.")
+            reply = self._rpc.send(ProbePorts(services=theirs))
+            yield from ports.check_tried(reply.tried, here, peer.name, own, self._config)
+            theirs = reply.services
+            heard = reply.heard
+        except ClusterError as error:
+            why = Sentence("its answer cannot be read.") if isinstance(error, UnreadableReply) else error.message
             yield Finding(
                 "ports_untried",
                 Sentence(
@@ -204,34 +209,22 @@ class FirewallManager(Manager):
                 ),
                 blocking=False,
             )
-        yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, cluster.config)
+        yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, self._config)
         yield from ports.check_heard(self._heard(), here, port, peer.name, own)
         if heard is not None:
             yield from ports.check_heard(heard, there, port, own, peer.name)
 
-    def _try_ports(self, sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Try the other gateway's ports at its link addresses, for it."""
-        try:
-            wanted = ports.services_from(arguments.get("services"))
-        except ValueError:
-            raise RequestRefused(
-                Sentence("The list of TCP ports cannot be read."),
-                Sentence("Install the same version on both gateways."),
-            ) from None
-        settings = self._cluster.require_revision_state().applied.settings
-        found = ports.try_ports(routes_between(settings, self._cluster.node_id, sender), wanted)
-        return {
-            "tried": [vars(trial) for trial in found],
-            "services": [service.as_dict() for service in self._tried()],
-            "heard": self._heard(),
-        }
+    @handles(ProbePorts)
+    def probe_ports(self, request: ProbePorts) -> ProbeReport:
+        routes = routes_between(self._cluster.require_settings(), self._cluster.node_id, request.sender)
+        return ProbeReport(ports.try_ports(routes, request.services), self._tried(), self._heard())
 
-    def _tell_ports(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Return this gateway's network ports, and admit the new addresses from which the peer will probe."""
-        if arguments.get("expect"):
-            self.table.expect(arguments["expect"])
+    @handles(ReportPorts)
+    def report_ports(self, request: ReportPorts) -> PortReport:
+        if request.expect:
+            self.table.expect(request.expect)
             self.keep_table()
-        return {"ports": self._cluster.heartbeat.ports()}
+        return {"ports": self._heartbeat.ports()}
 
 
 def _named(texts: Sequence[str]) -> list[Peer]:

@@ -7,10 +7,10 @@ may still drop the packets that it accepts.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any, Protocol
+from typing import Protocol
 
 from ..alarms import Alarm
 from ..errors import ClusterError
@@ -70,18 +70,18 @@ class NftTable:
                 return f"waits: {error.message}" if self.wanted else "switched off"
         return result if self.wanted else "switched off"
 
-    def expect(self, addresses: Any) -> None:
+    def expect(self, addresses: Sequence[str]) -> None:
         """Admit addresses that are about to be probed for a while, from the next :meth:`keep` on.
 
-        :param addresses: a list of texts from the peer. Invalid entries are skipped.
+        :param addresses: they come from the peer. Invalid entries are skipped.
         """
-        if not self.wanted or not isinstance(addresses, list):
+        if not self.wanted:
             return
         found: dict[Address, float] = {}
         for text in addresses[:MOST_PEERS]:
             with suppress(ValueError):
-                if "%" not in str(text):
-                    found[ip_address(str(text))] = boot_time_s() + EXPECTED_FOR_S
+                if "%" not in text:
+                    found[ip_address(text)] = boot_time_s() + EXPECTED_FOR_S
         with self._lock:
             self._expected = dict(list({**self._expected, **found}.items())[-2 * MOST_PEERS :])
 
@@ -112,7 +112,8 @@ class NftTable:
         lost = body == self._body
         if body or present:
             self._kernel.replace_table(TABLE, body)
-        self._body, self._listing = body, self._kernel.listed(TABLE) if body else ""
+        self._listing = self._kernel.listed(TABLE) if body else ""
+        self._body = body
         if lost:
             self._record(
                 "firewall_restored",

@@ -5,8 +5,10 @@ from __future__ import annotations
 from ..core.node.agent import Agent
 from ..services.manager import ServicesManager
 from .manager import PPPoEManager
+from .worker_api import PPPOE
 
 
 def register(agent: Agent) -> None:
     if services := agent.find(ServicesManager):
-        agent.add(PPPoEManager(agent.cluster, agent.rpc, services))
+        pppoe = agent.add(PPPoEManager(agent.cluster, agent.config, agent.store, agent.rpc, services))
+        services.add_participant(PPPOE, pppoe.plan_participant)

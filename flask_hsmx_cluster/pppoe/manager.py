@@ -7,26 +7,33 @@ for them regularly, because it forgets them when it restarts.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from typing import Any
+from pathlib import Path
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm
 from ..core.health.status import provides
-from ..core.rpc.dispatch import handles
-from ..errors import ClusterError, PeerUnavailable, RequestRefused
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.settings.pppoe import Connection
+from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..linux.netlink import RequestSocket
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from ..peer.rpc import PeerRPC
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
 from ..services.manager import ServicesManager
-from . import api, config, pppd
+from ..services.participant_config import ParticipantPlan, watchdog_timeout_s
+from ..settings.model import Settings
+from ..values import write
+from . import api, pppd
+from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, StoreSessions
+from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
 
 PPPOE_JOB = "PPPoE: look"
 LOOK_INTERVAL_S = 1.0
@@ -36,9 +43,6 @@ SHARE_AGAIN_S = 10.0
 REPORT_INTERVAL_S = 30.0
 #: The passive gateway asks for the sessions and checks its ports this often, s.
 STANDBY_INTERVAL_S = 5.0
-PEER_TIMEOUT_S = 2.0
-_MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
-_SESSION_KEYS = ("name", "session", "concentrator_mac", "mac")
 _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
 
 
@@ -50,12 +54,16 @@ class PPPoEManager(Manager):
 
     DORMANT_JOBS = (PPPOE_JOB,)
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, services: ServicesManager) -> None:
+    def __init__(
+        self, cluster: Cluster, config: AgentConfig, store: NodeStore, rpc: PeerRPC, services: ServicesManager
+    ) -> None:
         self._cluster = cluster
+        self._config = config
+        self._store = store
         self._rpc = rpc
         self._services = services
         self._states: dict[str, str] = {}
-        self._shared: list[dict[str, Any]] = []
+        self._shared: list[Session] = []
         self._share_at = 0.0
         self._shared_at = float("-inf")
         #: When this gateway became passive with a connection to dial; None if it is not.
@@ -64,28 +72,33 @@ class PPPoEManager(Manager):
         self._obstacle: Alarm | None = None
         #: When the peer last told its sessions.
         self._reported_at: float | None = None
-        rpc.handle("pppoe", lambda _sender, wish: self._here(str(wish.get("name")), wish.get("connect") is True))
-        rpc.handle("pppoe_sessions", lambda _sender, report: self._on_sessions(report.get("sessions")))
-        rpc.handle("pppoe_report", lambda _sender, _arguments: self._report())
+        #: The sessions that the peer reported last.
+        self._peer_sessions: list[Session] = []
+
+    def plan_participant(self, settings: Settings) -> ParticipantPlan | None:
+        if not settings.pppoe:
+            return None
+        setup = PPPoESetup(
+            connections=settings.pppoe,
+            program=self._config.pppd,
+            directory=str(Path(self._config.state_dir, "pppoe")),
+            bound_s=watchdog_timeout_s(settings),
+            others=tuple(self._peer_sessions),
+        )
+        return ParticipantPlan(setup, delays_handover=True)
 
     def periodic_jobs(self) -> Periodic:
         return {PPPOE_JOB: (self._period_s, self.look)}
 
     def _period_s(self) -> float:
-        revision_state = self._cluster.revision_state()
-        awake = (
-            self._services.needed()
-            or self._states
-            or self._shared
-            or (revision_state and revision_state.applied.settings.pppoe)
-        )
+        settings = self._cluster.settings()
+        awake = self._services.needed() or self._states or self._shared or (settings and settings.pppoe)
         return LOOK_INTERVAL_S if awake else DORMANT_S
 
     @provides(api.STATUS)
-    def status(self) -> list[dict[str, Any]]:
-        """Return how the connections are on this gateway."""
-        found: list[dict[str, Any]] = self._services.shown("pppoe").get("connections", [])
-        return found
+    def status(self) -> list[api.ConnectionStatus]:
+        report = self._services.report_of(PPPOE)
+        return report["connections"] if report else []
 
     def look(self) -> str:
         """Record state changes, and exchange the sessions with the peer."""
@@ -115,7 +128,7 @@ class PPPoEManager(Manager):
         elif self._obstacle:
             yield Proof("pppoe", subject, False, self._obstacle.text, self._checked_at)
         else:
-            holds = self._services.shown("pppoe").get("others") == self._cluster.peer_sessions
+            holds = self._worker_has_peer_sessions()
             text = Sentence("This gateway is ready to dial.") if holds else _SESSIONS_UNKNOWN
             yield Proof("pppoe", subject, holds, text, min(self._reported_at, self._checked_at))
 
@@ -130,35 +143,31 @@ class PPPoEManager(Manager):
             yield Alarm("pppoe", "warning", _SESSIONS_UNKNOWN, remedy)
 
     @handles(api.SetConnection)
-    def set_connection(self, request: api.SetConnection) -> dict[str, Any]:
-        self._cluster.require_revision_state()
-        return self.command(request.name, request.connect)
+    def set_connection(self, request: api.SetConnection) -> api.ConnectionResult:
+        """Connect or disconnect on whichever gateway is active."""
+        self._cluster.require_settings()
+        forwarded = PeerSetConnection(name=request.name, connect=request.connect)
+        return self.peer_set_connection(forwarded) if self._cluster.role() == "active" else self._rpc.send(forwarded)
 
-    def command(self, name: str, connect: bool) -> dict[str, Any]:
-        """Connect or disconnect on the active gateway.
-
-        :raises ClusterError: it is refused.
-        """
-        if self._cluster.role() == "active":
-            return self._here(name, connect)
-        return self._rpc.ask("pppoe", timeout_s=5.0, name=name, connect=connect)
-
-    def _here(self, name: str, connect: bool) -> dict[str, Any]:
+    @handles(PeerSetConnection)
+    def peer_set_connection(self, request: PeerSetConnection) -> api.ConnectionResult:
+        name = request.name
+        connect = request.connect
         if self._cluster.role() != "active":
             raise RequestRefused(
                 Sentence("Connections are dialled on the active gateway only."),
                 Sentence("Do this on the active gateway."),
             )
-        self._services.command("pppoe", name=name, connect=connect)
+        self._services.send(WorkerSetConnection(participant="pppoe", name=name, connect=connect))
         text = (
             Sentence("An operator connected PPPoE connection %(name)s.", name=name)
             if connect
             else Sentence("An operator disconnected PPPoE connection %(name)s.", name=name)
         )
-        self._cluster.store.record("pppoe_command", "info", text)
+        self._store.record("pppoe_command", "info", text)
         return {"name": name, "connect": connect}
 
-    def _note(self, row: dict[str, Any]) -> None:
+    def _note(self, row: api.ConnectionStatus) -> None:
         before = self._states.get(row["name"], "down")
         now = row["state"]
         if now == "up" and before != "up":
@@ -168,78 +177,83 @@ class PPPoEManager(Manager):
                 address=row["address"],
                 interface=row["interface"],
             )
-            self._cluster.store.record("pppoe_up", "info", text)
+            self._store.record("pppoe_up", "info", text)
         elif before == "up" and now != "up":
             why = row["fault"] or Sentence("Status: %(text)s", text=row["text"])
             severity = "warning" if row["fault"] else "info"
-            self._cluster.store.record(
+            self._store.record(
                 "pppoe_down",
                 severity,
                 Sentence("PPPoE connection %(name)s has ended. %(why)s", name=row["name"], why=why),
             )
 
-    def _share(self, sessions: list[dict[str, Any]]) -> None:
-        if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_revision_state()):
+    def _share(self, sessions: list[Session]) -> None:
+        if boot_time_s() < self._share_at or self._cluster.peer() is None:
             return
         try:
-            self._rpc.ask("pppoe_sessions", timeout_s=PEER_TIMEOUT_S, sessions=sessions)
+            self._rpc.send(StoreSessions(sessions=sessions))
         except ClusterError:
             self._share_at = boot_time_s() + SHARE_AGAIN_S
             return
         self._shared = sessions
         self._shared_at = boot_time_s()
 
-    def _report(self) -> dict[str, Any]:
-        return {"active": self._cluster.role() == "active", "sessions": _sessions_of(self.status())}
+    @handles(GetSessions)
+    def get_sessions(self) -> SessionReport:
+        return SessionReport(self._cluster.role() == "active", _sessions_of(self.status()))
 
-    def _enabled_connections(self) -> list[config.Connection]:
-        revision_state = self._cluster.revision_state()
-        if revision_state is None or not self._cluster.has_peer(revision_state):
+    @handles(StoreSessions)
+    def store_sessions(self, request: StoreSessions) -> None:
+        self._peer_sessions = request.sessions
+
+    def _enabled_connections(self) -> list[Connection]:
+        settings = self._cluster.settings()
+        if settings is None or self._cluster.peer() is None:
             return []
-        return [connection for connection in revision_state.applied.settings.pppoe if connection.enabled]
+        return [connection for connection in settings.pppoe if connection.enabled]
 
-    def _stand_by(self, connections: list[config.Connection]) -> None:
+    def _stand_by(self, connections: list[Connection]) -> None:
         """Check what a takeover needs: pppd, the ports, and the sessions that it must end."""
         now = boot_time_s()
         if self._standby_since is None:
             self._reported_at = None
             self._standby_since = now
         if self._reported_at is None or now - self._checked_at >= STANDBY_INTERVAL_S:
-            self._obstacle = _find_obstacle(self._cluster.config.pppd, connections)
+            self._obstacle = _find_obstacle(self._config.pppd, connections)
             self._checked_at = now
             self._fetch_sessions()
-        if self._services.shown("pppoe").get("others") != self._cluster.peer_sessions:
+        if not self._worker_has_peer_sessions():
             with suppress(ClusterError):  # the services have their own alarm
                 self._services.set_up()
 
+    def _worker_has_peer_sessions(self) -> bool:
+        report = self._services.report_of(PPPOE)
+        return report is not None and report.get("others") == write(self._peer_sessions)
+
     def _fetch_sessions(self) -> None:
-        known = self._cluster.peer_sessions
+        known = self._peer_sessions
         try:
-            report = self._rpc.ask("pppoe_report", timeout_s=PEER_TIMEOUT_S)
+            report = self._rpc.send(GetSessions())
+        except UnknownRequest:
+            pass  # an older version sends its sessions unasked
+        except ClusterError:
+            return
+        else:
             # A peer that has rebooted has forgotten its sessions. A report that arrived meanwhile is newer.
-            if report.get("active") is True and self._cluster.peer_sessions is known:
-                self._on_sessions(report.get("sessions"))
-        except ClusterError as error:
-            if isinstance(error, PeerUnavailable) or error.message != NOT_UNDERSTOOD:
-                return
+            if report.active and self._peer_sessions is known:
+                self._peer_sessions = report.sessions
         self._reported_at = boot_time_s()
 
-    def _on_sessions(self, sessions: Any) -> dict[str, Any]:
-        if (
-            not isinstance(sessions, list)
-            or len(sessions) > config.MAX_CONNECTIONS
-            or not all(map(_is_session, sessions))
-        ):
-            raise RequestRefused(Sentence("The list of PPPoE sessions cannot be read."))
-        self._cluster.peer_sessions = [{key: row[key] for key in _SESSION_KEYS} for row in sessions]
-        return {}
+
+def _sessions_of(rows: list[api.ConnectionStatus]) -> list[Session]:
+    return [
+        Session(row["name"], row["session"], row["concentrator_mac"], row["mac"])
+        for row in rows
+        if row["state"] == "up"
+    ]
 
 
-def _sessions_of(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    return [{key: row[key] for key in _SESSION_KEYS} for row in rows if row["state"] == "up"]
-
-
-def _find_obstacle(program: str, connections: list[config.Connection]) -> Alarm | None:
+def _find_obstacle(program: str, connections: list[Connection]) -> Alarm | None:
     """Return why this gateway could not dial now."""
     if shutil.which(program) is None:
         return Alarm(
@@ -269,15 +283,3 @@ def _find_obstacle(program: str, connections: list[config.Connection]) -> Alarm 
                 Sentence("Bring the interface up, and connect it to the modem."),
             )
     return None
-
-
-def _is_session(row: Any) -> bool:
-    return (
-        isinstance(row, dict)
-        and set(row) == set(_SESSION_KEYS)
-        and isinstance(row["name"], str)
-        and len(row["name"]) <= 32
-        and type(row["session"]) is int
-        and 0 < row["session"] < 0xFFFF
-        and all(isinstance(row[key], str) and _MAC.fullmatch(row[key]) for key in ("concentrator_mac", "mac"))
-    )

@@ -16,16 +16,20 @@ import select
 import threading
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 from ..alarms import Alarm
+from ..core.rpc.dispatch import handles
+from ..core.settings.pppoe import Connection
 from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence, joined
-from ..services.participant import Transition
-from .config import Connection
+from ..services.interface import Participant, Transition, alarm_to_json
+from ..values import read, write
+from .api import ConnectionStatus
+from .peer_api import Session
 from .pppd import Pppd, end_orphans, send_padt
+from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
 #: Time for a clean disconnect before pppd is killed, s; less than a handover waits.
@@ -134,13 +138,14 @@ class Dialler:
         self.due_at = now + min(first * 2 ** min(self.attempts - 1, 16), longest) * random.uniform(0.8, 1.2)
 
 
-class PPPoE:
-    """The participant.
+class PPPoE(Participant):
+    """Dials the connections while this gateway is active.
 
     :param situation: knows whether the other gateway has passed the role on.
     """
 
-    name = "pppoe"
+    name = PPPOE.name
+    order = 10
     exclusive = True
 
     def __init__(self, situation: Transition) -> None:
@@ -151,8 +156,8 @@ class PPPoE:
         self._program = "/usr/sbin/pppd"
         self._directory = Path("/nonexistent")
         self._bound_s = 1.5
-        self._others: list[Mapping[str, Any]] = []
-        self._ended: list[Mapping[str, Any]] = []  # of the others, since this gateway became active
+        self._others: list[Session] = []
+        self._ended: list[Session] = []  # of the others, since this gateway became active
         self._serving = False
         self._stopped = False
         self._from = 0.0
@@ -161,21 +166,17 @@ class PPPoE:
 
     # -- steps and commands -------------------------------------------------------------------------------------
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        """Take the connections; those that did not change go on.
-
-        :param setup: ``connections``, ``program``, ``directory``, ``bound_s``, and ``others``: the other gateway's
-            last known sessions, each with ``name``, ``session``, ``concentrator_mac`` and ``mac``.
-        """
-        wanted = [Connection.read(row) for row in setup.get("connections", [])]
+    def configure(self, data: Mapping[str, object]) -> None:
+        """Take the connections; those that did not change go on."""
+        setup = read(PPPoESetup, data)
         with self._changed:
-            if wanted and self._thread is None:
-                self._begin(Path(setup["directory"]))
-            self._program = str(setup.get("program", self._program))
-            self._bound_s = float(setup.get("bound_s", self._bound_s))
-            self._others = list(setup.get("others", []))
+            if setup.connections and self._thread is None:
+                self._begin(Path(setup.directory))
+            self._program = setup.program
+            self._bound_s = setup.bound_s
+            self._others = list(setup.others)
             kept = {}
-            for connection in wanted:
+            for connection in setup.connections:
                 line = self._lines.pop(connection.name, None)
                 if line is None or line.connection != connection:
                     if line is not None:
@@ -226,13 +227,13 @@ class PPPoE:
         with self._changed:
             self._wake()  # the thread has timers of its own; this is for a clock that stood still
 
-    def command(self, **wish: Any) -> None:
-        """Dial the connection ``name`` now (``connect``), or disconnect it until the role moves.
+    @handles(WorkerSetConnection)
+    def set_connection(self, request: WorkerSetConnection) -> None:
+        """Dial a connection now, or disconnect it until the role moves.
 
         :raises RequestRefused: there is no such connection, it is switched off, or this gateway is not the active one.
         """
-        name = str(wish["name"])
-        connect = bool(wish["connect"])
+        name = request.name
         with self._changed:
             line = self._lines.get(name)
             if line is None:
@@ -248,18 +249,18 @@ class PPPoE:
                 raise RequestRefused(
                     Sentence("%(name)s is disabled in the settings.", name=name), Sentence("Enable it first.")
                 )
-            line.held = not connect
+            line.held = not request.connect
             line.due_at = 0.0
             line.attempts = 0
             self._wake()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> PPPoEReport:
         with self._changed:
             now = boot_time_s()
             return {
                 "connections": [self._shown(line, now) for line in self._lines.values()],
-                "others": self._others,
-                "alarms": [alarm.as_dict() for line in self._lines.values() for alarm in self._alarms(line, now)],
+                "others": write(self._others),
+                "alarms": [alarm_to_json(alarm) for line in self._lines.values() for alarm in self._alarms(line, now)],
             }
 
     # -- the thread --------------------------------------------------------------------------------------------
@@ -314,12 +315,10 @@ class PPPoE:
 
     def _end_session_of_other(self, line: Dialler) -> None:
         """Terminate the peer's leftover session at the provider before dialling."""
-        left = [other for other in self._others if other["name"] == line.connection.name and other not in self._ended]
+        left = [other for other in self._others if other.name == line.connection.name and other not in self._ended]
         self._ended += left
         for leftover in left:
-            send_padt(
-                line.connection.port, str(leftover["mac"]), str(leftover["concentrator_mac"]), int(leftover["session"])
-            )
+            send_padt(line.connection.port, leftover.mac, leftover.concentrator_mac, leftover.session)
 
     def _all(self) -> list[Dialler]:
         return [*self._lines.values(), *self._leaving]
@@ -346,7 +345,7 @@ class PPPoE:
 
     # -- status -------------------------------------------------------------------------------------------------
 
-    def _shown(self, line: Dialler, now: float) -> dict[str, Any]:
+    def _shown(self, line: Dialler, now: float) -> ConnectionStatus:
         state, text = self._state(line, now)
         progress = line.pppd.log if line.pppd is not None else None
         up = progress if state == "up" else None
@@ -407,3 +406,7 @@ class PPPoE:
                 seconds=f"{max(0.0, line.due_at - now):.0f}",
             )
         return "dialling", Sentence("About to dial")
+
+
+def create_participants(transition: Transition) -> list[Participant]:
+    return [PPPoE(transition)]

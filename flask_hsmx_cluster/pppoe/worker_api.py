@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Annotated, Literal
 
 from ..core.rpc.request import WorkerRequest
+from ..core.settings.pppoe import Connection
 from ..services.worker_api import ParticipantKey, ParticipantReport
 from .api import ConnectionStatus
-from .config import Connection
 from .peer_api import Session
 
 

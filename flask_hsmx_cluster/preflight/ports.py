@@ -4,35 +4,16 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Annotated, Any
 
 from ..agent.config import AgentConfig
 from ..errors import Finding
 from ..files.config import declared_files
 from ..firewall.check import USES
+from ..firewall.peer_api import PortResult
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import REFUSED, PeerRoute, reachable
 from ..sentence import Sentence
-from ..values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
-
-#: Most ports of one gateway that are tried.
-MAX_SERVICES = 8
-
-
-@dataclass(frozen=True)
-class PortResult:
-    """The result of probing one port over one link.
-
-    :param kind: of link.
-    :param why: empty: it is open; else why not.
-    """
-
-    kind: Text
-    use: Annotated[str, one_of(*Use)]
-    port: PortNumber
-    why: Text
 
 
 def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
@@ -146,17 +127,3 @@ def check_heard(
                 f"links.{kind}",
                 blocking=False,
             )
-
-
-_Services = Annotated[list[Service], max_length(MAX_SERVICES)]
-_PortResults = Annotated[list[PortResult], max_length(3 * MAX_SERVICES)]
-
-
-def services_from(data: Any) -> list[Service]:
-    """Return the ports that the peer reported, or raise ValueError."""
-    return [replace(service, port=read(PortNumber, service.port)) for service in read(_Services, data)]
-
-
-def trials_from(data: Any) -> list[PortResult]:
-    """Return the results of the peer's connection attempts, or raise ValueError."""
-    return list(read(_PortResults, data))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ..agent.workers import ServicesProcess
 from ..core.node.agent import Agent
 from ..heartbeat.worker_clients import ServicesClient
 from .conntrack_monitor import ConntrackMonitor
 from .manager import ServicesManager
+from .process import ServicesProcess
 
 
 def register(agent: Agent) -> None:
@@ -14,5 +14,12 @@ def register(agent: Agent) -> None:
     if worker is None:
         return
     client = agent.get(ServicesClient)
-    services = agent.add(ServicesManager(agent.cluster, agent.rpc, worker, client, agent.heartbeat.listen_to_children))
-    agent.add(ConntrackMonitor(agent.cluster, agent.rpc, services.shown))
+    services = ServicesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, client)
+    agent.add(services)
+    if services.guest_monitor:
+        agent.add(services.guest_monitor)
+    agent.add(
+        ConntrackMonitor(
+            agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, services.conntrack_status
+        )
+    )

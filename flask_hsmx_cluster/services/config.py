@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
 from functools import lru_cache
 from ipaddress import ip_address
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 
 from ..errors import ConfigError
 from ..values import REQUIRED, Json, JsonConfig
@@ -39,7 +39,7 @@ _GUEST_KINDS = {
 }
 
 Argv = tuple[str, ...]
-T = TypeVar("T", "Service", "Hook", "Check", "GuestCheck")
+T = TypeVar("T", "Service", "Hook", "GuestCheck")
 
 
 @dataclass(frozen=True)
@@ -221,6 +221,9 @@ class GuestCheck:
             return False
 
 
+_Declaration = Service | Hook | Check | GuestCheck
+
+
 @dataclass(frozen=True)
 class ServicesConfig(JsonConfig):
     """All services, hooks and checks of the firmware.
@@ -246,6 +249,14 @@ class ServicesConfig(JsonConfig):
                 raise ConfigError(f"More than {MAX_STATED} {what.lower()}s are declared.", "Declare fewer.")
             for name in sorted(name for name in set(names) if names.count(name) > 1):
                 raise ConfigError(f"{what} {name} is declared twice.", "Give each its own name.")
+
+    @property
+    def role_moving_checks(self) -> tuple[str, ...]:
+        """The names of the checks that may move the role, in an order that is the same on both gateways."""
+        return (
+            *(check.name for check in self.checks if check.moves_role),
+            *(check.name for check in self.guest_checks),
+        )
 
     def __bool__(self) -> bool:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
@@ -275,22 +286,6 @@ def hook_from(data: object) -> Hook:
     return _declared(Hook, data)
 
 
-def stated_hook(data: object) -> Hook:
-    """Return a hook in the form in which the agent passes it on.
-
-    :raises ConfigError: it is malformed.
-    """
-    return _declared(Hook, data)
-
-
-def check_from(data: object) -> Check:
-    """Return a check in the form in which the agent passes it on.
-
-    :raises ConfigError: it is malformed.
-    """
-    return _declared(Check, data)
-
-
 def guest_check_from(data: object) -> GuestCheck:
     """Return a guest check from the host's declaration.
 
@@ -300,6 +295,7 @@ def guest_check_from(data: object) -> GuestCheck:
 
 
 def _declared(kind: type[T], data: object) -> T:
+    """Read what the host has written. Unlike :func:`.values.read`, it names the entry and gives a remedy."""
     word = kind.__name__
     if not isinstance(data, Mapping):
         raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "Use a dict.")
@@ -316,21 +312,21 @@ def _declared(kind: type[T], data: object) -> T:
         raise ConfigError(f"{word} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
 
 
-def _refuse(entry: Any, problem: str, remedy: str) -> ConfigError:
+def _refuse(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{type(entry).__name__} {entry.name!r:.60}: {problem}.", remedy)
 
 
-def _name(entry: Any) -> None:
+def _name(entry: _Declaration) -> None:
     if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME or not entry.name.isprintable():
         raise _refuse(entry, f"its name must be printable and have 1 to {MAX_NAME} characters", "Choose another one.")
 
 
-def _one_of(entry: Any, field: str, allowed: Iterable[str]) -> None:
+def _one_of(entry: _Declaration, field: str, allowed: Iterable[str]) -> None:
     if getattr(entry, field) not in allowed:
         raise _refuse(entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
 
 
-def _limit(entry: Any, field: str = "limit_s", least: float = MIN_LIMIT_S, most: float = MAX_LIMIT_S) -> None:
+def _limit(entry: _Declaration, field: str = "limit_s", least: float = MIN_LIMIT_S, most: float = MAX_LIMIT_S) -> None:
     limit = getattr(entry, field)
     if type(limit) not in (int, float) or not least <= limit <= most:
         raise _refuse(entry, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
@@ -343,7 +339,7 @@ def _encodable(text: str) -> bool:
         return False
 
 
-def _command(entry: Any, field: str) -> None:
+def _command(entry: _Declaration, field: str) -> None:
     argv = getattr(entry, field)
     if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
         raise _refuse(

@@ -18,14 +18,14 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from ..alarms import Alarm
 from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..logs import Trouble
 from ..sentence import Sentence
-from ..values import Address
+from ..values import Address, read
+from .api import ConntrackCommit
 from .conntrackd_config import (
     HELD_S,
     TABLE,
@@ -39,6 +39,8 @@ from .conntrackd_config import (
     received,
 )
 from .conntrackd_config import packet_rules as rules
+from .interface import Participant, alarm_to_json
+from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 #: Polls without a packet until a link counts as silent. One is too few: probes may arrive just before and after it.
 _SILENT_LOOKS = 2
@@ -120,13 +122,14 @@ def probe(links: Sequence[ConntrackLink]) -> None:
             sender.sendto(b"", (str(link.peer), UDP_PORT))
 
 
-class ConnectionTracking:
-    """The participant. An empty configuration switches it off.
+class ConnectionTracking(Participant):
+    """Runs conntrackd. An empty configuration switches it off.
 
     No packets are held back while conntrackd is down: the kernel's guess is better than a drop.
     """
 
-    name = "conntrack"
+    name = CONNTRACK.name
+    order = 20
 
     def __init__(self) -> None:
         self._setup: ConntrackConfig | None = None
@@ -142,11 +145,11 @@ class ConnectionTracking:
         self._wait_s = _FIRST_WAIT_S
         self._entries: dict[str, int] = {}
         self._committing: threading.Thread | None = None
-        self._commit: dict[str, Any] | None = None
+        self._commit: ConntrackCommit | None = None
         self._heard_at: float | None = None  # when a message of the peer was last seen to have arrived
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        wanted = ConntrackConfig.parsed(setup) if setup else None
+    def configure(self, data: Mapping[str, object]) -> None:
+        wanted = ConntrackConfig.parsed(read(ConntrackSetup, data)) if data else None
         if wanted == self._setup:
             return
         self._stop()
@@ -220,10 +223,7 @@ class ConnectionTracking:
         elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
             self._look_for_first_message(now_s)
 
-    def status(self) -> dict[str, Any]:
-        """Return its state (``off``, ``down``, ``running``), how many connections it knows, what arrives
-        from the other gateway, and how long the last commit took, ms.
-        """
+    def status(self) -> ConntrackReport:
         alarms = []
         problem = self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
@@ -245,7 +245,7 @@ class ConnectionTracking:
             "remedy": problem.remedy,
             "entries": dict(self._entries),
             "last_commit": self._commit,
-            "alarms": [alarm.as_dict() for alarm in alarms],
+            "alarms": [alarm_to_json(alarm) for alarm in alarms],
             "hears": self._reception.hears,
             "heard_at": self._heard_at,
             "silent": self._reception.silent(),

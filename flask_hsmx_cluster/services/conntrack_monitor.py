@@ -6,20 +6,24 @@ Each gateway knows what arrives at its own. The two compare notes only while one
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
-from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, RequestRefused
-from ..firewall.rules import CONNTRACKD
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence, joined
-from .participant_config import CABLES, conntrack_setup
+from .api import ConntrackStatus
+from .conntrackd_config import UDP_PORT
+from .participant_config import DIRECT_LINKS, Planner
+from .peer_api import ConntrackHealth, ExchangeConntrackHealth
 
 LOOK_INTERVAL_S = 5.0
 #: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
@@ -30,42 +34,16 @@ BELIEVED_S = 8.0
 REFUSED_S = 60.0
 #: The last message that arrived counts for this long, s. The worker looks for them every 5 s.
 MAX_MESSAGE_AGE_S = 20.0
+HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 
 
-@dataclass(frozen=True)
-class ConntrackReport:
-    """The state of a gateway's conntrackd; healthy by default.
-
-    :param hears: the peer's messages arrive.
-    :param blocked: the links that carry heartbeats but nothing for conntrackd.
-    """
-
-    runs: bool = True
-    hears: bool = True
-    blocked: tuple[str, ...] = ()
-
-    @classmethod
-    def parsed(cls, report: dict[str, Any]) -> ConntrackReport:
-        """Validate the peer's report.
-
-        :raises RequestRefused: it is malformed.
-        """
-        match report:
-            case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
-                return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
-        raise RequestRefused(
-            Sentence("The other gateway's report on conntrackd cannot be read."),
-            Sentence("Install the same version on both gateways."),
-        )
-
-
-def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
+def fault(name: str, here: ConntrackHealth, peer: str, there: ConntrackHealth | None) -> Alarm | None:
     """Return the worst fault between two gateways.
 
     :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
     remedy = Sentence(
-        "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=CONNTRACKD
+        "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=UDP_PORT
     )
     if there is not None and not there.runs:
         return Alarm(
@@ -78,7 +56,7 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
         )
     ways = [
         (Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
-        for sender, receiver, report in ((peer, name, here), (name, peer, there or ConntrackReport()))
+        for sender, receiver, report in ((peer, name, here), (name, peer, there or HEALTHY))
     ]
     if lost := [way for way, report in ways if not report.hears]:
         text = Sentence(
@@ -107,21 +85,31 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
 class ConntrackMonitor(Manager):
     """Raises the same alarm on both gateways, whichever of them misses the messages.
 
-    :param shown: returns what a participant showed last.
+    :param get_status: returns the worker's last report on conntrackd.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        get_status: Callable[[], ConntrackStatus],
+    ) -> None:
         self._cluster = cluster
         self._rpc = rpc
-        self._shown = shown
-        self._there = ConntrackReport()
+        self._config = config
+        self._heartbeat = heartbeat
+        self._planner = Planner(cluster, config)
+        self._get_status = get_status
+        self._there = HEALTHY
         self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
-        self.registry = AlarmRegistry(cluster.store.record)
-        rpc.handle("conntrack_report", self._on_report)
+        self.registry = AlarmRegistry(store.record)
 
     def periodic_jobs(self) -> Periodic:
-        return {"services: conntrackd": (LOOK_INTERVAL_S, self.look)} if self._cluster.config.conntrack else {}
+        return {"services: conntrackd": (LOOK_INTERVAL_S, self.look)} if self._config.conntrack else {}
 
     def look(self) -> str:
         """Bring the alarms up to date."""
@@ -134,12 +122,13 @@ class ConntrackMonitor(Manager):
 
     def proofs(self) -> list[Proof]:
         """The passive gateway's conntrackd must run, and get the active gateway's messages."""
-        shown = self._shown("conntrack")
+        shown = self._get_status()
         runs = shown.get("state") == "running"
+        settings = self._cluster.settings()
         if (
             self._cluster.role() != "passive"
-            or self._cluster.revision_state() is None
-            or not (runs or conntrack_setup(self._cluster))
+            or settings is None
+            or not (runs or self._planner.plan_conntrack(settings))
         ):
             return []
         now = boot_time_s()
@@ -160,40 +149,43 @@ class ConntrackMonitor(Manager):
 
     def _fault(self) -> Alarm | None:
         here = self._report()
-        if not here.runs or here == self._there == ConntrackReport():  # a stopped conntrackd has its own alarm
+        if not here.runs or here == self._there == HEALTHY:  # a stopped conntrackd has its own alarm
             return None
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+        peer = self._heartbeat.snapshot()["peer"]
         if peer is None or not self._living_links():  # so has a gateway that is away
             return None
-        return fault(self._cluster.config.node_name, here, peer["name"], self._ask(here))
+        return fault(self._config.node_name, here, peer["name"], self._ask(here))
 
-    def _report(self) -> ConntrackReport:
-        shown = self._shown("conntrack")
+    def _report(self) -> ConntrackHealth:
+        shown = self._get_status()
         if shown.get("state") != "running":
-            return ConntrackReport(runs=False)
+            return ConntrackHealth(runs=False, hears=True, blocked=())
         links = self._living_links() if shown["silent"] else {}
-        return ConntrackReport(
+        return ConntrackHealth(
             True, shown["hears"], tuple(kind for kind, port in links.items() if port in shown["silent"])
         )
 
     def _living_links(self) -> dict[str, str]:
         """Return the port of each link that brings heartbeats."""
-        paths = self._cluster.heartbeat.snapshot()["paths"]
-        return {path["kind"]: path["port"] for path in paths if path["kind"] in CABLES and path["state"] == "up"}
+        paths = self._heartbeat.snapshot()["paths"]
+        return {path["kind"]: path["port"] for path in paths if path["kind"] in DIRECT_LINKS and path["state"] == "up"}
 
-    def _ask(self, here: ConntrackReport) -> ConntrackReport | None:
+    def _ask(self, here: ConntrackHealth) -> ConntrackHealth | None:
         if boot_time_s() - self._refused_at > REFUSED_S:
             try:
-                self._take(self._rpc.ask("conntrack_report", timeout_s=2.0, **asdict(here)))
+                request = ExchangeConntrackHealth(runs=here.runs, hears=here.hears, blocked=here.blocked)
+                self._store_peer_health(self._rpc.send(request))
             except ClusterError as error:
                 if isinstance(error, RequestRefused):
                     self._refused_at = boot_time_s()
         return self._there if boot_time_s() - self._reported_at < BELIEVED_S else None
 
-    def _on_report(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        self._take(arguments)
-        return asdict(self._report())
+    @handles(ExchangeConntrackHealth)
+    def exchange_conntrack_health(self, request: ExchangeConntrackHealth) -> ConntrackHealth:
+        self._store_peer_health(request)
+        return self._report()
 
-    def _take(self, report: dict[str, Any]) -> None:
-        self._there = ConntrackReport.parsed(report)
+    def _store_peer_health(self, health: ConntrackHealth | ExchangeConntrackHealth) -> None:
+        blocked = tuple(kind for kind in DIRECT_LINKS if kind in health.blocked)
+        self._there = ConntrackHealth(health.runs, health.hears, blocked)
         self._reported_at = boot_time_s()

@@ -6,15 +6,15 @@ Only validated addresses and names are inserted, because conntrackd's configurat
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
 
 from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
 from ..sentence import Sentence
 from ..values import Address
+from .worker_api import ConntrackSetup
 
 #: UDP port of conntrackd, its own default.
 UDP_PORT = 3780
@@ -63,13 +63,13 @@ class ConntrackConfig:
     lease_s: float
 
     @classmethod
-    def parsed(cls, setup: Mapping[str, Any]) -> ConntrackConfig:
+    def parsed(cls, setup: ConntrackSetup) -> ConntrackConfig:
         """Validate the configuration from the agent.
 
         :raises ToolFailed: a value cannot be expressed in conntrackd's syntax.
         """
-        directory = str(setup["directory"])
-        program = str(setup["program"])
+        directory = setup["directory"]
+        program = setup["program"]
         for path in (directory, program):
             if not _PATH.fullmatch(path):
                 raise ToolFailed(

@@ -15,16 +15,18 @@ import socket
 import struct
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from ..errors import cause_of
 from ..linux.clock import boot_time_s
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence, joined
-from .config import GuestCheck, guest_check_from
+from ..values import read
+from .api import GuestCheckStatus, ProbeResult
+from .interface import Participant, proof_to_json
 from .subprocesses import CommandFailed, Program
+from .worker_api import GUEST_CHECKS, GuestChecksReport, GuestChecksSetup, GuestCheckTarget
 
 _DNS_PORT = 53
 _DHCP_SERVER = 67
@@ -279,42 +281,32 @@ class ProbeState:
         if self.state != "doubtful":
             self.settled_at = boot_time_s()
 
-    def as_dict(self) -> dict[str, Any]:
+    def result(self) -> ProbeResult:
         return {"state": self.state, "problem": self.problem, "upstream": self.upstream}
 
 
 class _Asker:
     """One check in one role, with threads of its own: a server that hangs delays no other check.
 
-    :param address: the shared address on the check's port; empty if the settings have none.
-    :param device: where the active gateway has that address.
     :param own: this gateway's own address next to each shared one. Only a passive gateway can look that up.
     :param in_use: the names of checks, each with an address that has passed it.
-    :param fallback: the virtual IP beside a guest network. It counts until the servers are set up for that network.
     """
 
     def __init__(
-        self,
-        active: bool,
-        own: dict[str, str],
-        in_use: set[tuple[str, str]],
-        check: object,
-        address: str,
-        device: str,
-        fallback: str = "",
+        self, active: bool, own: dict[str, str], in_use: set[tuple[str, str]], target: GuestCheckTarget
     ) -> None:
-        self.check: GuestCheck = guest_check_from(check)
+        self.check = target.check
         self.active = active
-        self.address = address
+        self.address = target.address
         self._own = own
         self._in_use = in_use
-        self._fallback = fallback
-        self._device = device if active else self.check.port
+        self._fallback = target.fallback
+        self._device = target.device if active else self.check.port
         self.served = ProbeState()
         self.standby = ProbeState()
         self.ended = threading.Event()
         for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
-            if address:
+            if self.address:
                 threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
 
     def proof(self) -> Proof | None:
@@ -399,21 +391,22 @@ class _Asker:
                 uplink(self._device, address, check.targets(), check.limit_s)
 
 
-class GuestChecks:
-    """The participant."""
+class GuestChecks(Participant):
+    """Runs the guest checks, and restarts them at each change of role."""
 
-    name = "guest_checks"
+    name = GUEST_CHECKS.name
+    order = 80
 
     def __init__(self) -> None:
-        self._setup: Mapping[str, Any] = {}
+        self._setup = GuestChecksSetup()
         self._active = False
         self._askers: list[_Asker] = []
         self._own: dict[str, str] = {}
         self._in_use: set[tuple[str, str]] = set()
         self._reached: set[str] = set()  #: addresses that the other gateway has ever answered on
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._setup = setup
+    def configure(self, data: Mapping[str, object]) -> None:
+        self._setup = read(GuestChecksSetup, data)
         self._begin(self._active)
 
     def after_active(self) -> None:
@@ -422,22 +415,17 @@ class GuestChecks:
     def after_passive(self) -> None:
         self._begin(active=False)
 
-    def before_active(self) -> None:
-        """Nothing waits for a check."""
-
-    before_passive = stop_now = before_active
-
     def tick(self, now_s: float) -> None:
         self._reached |= {asker.address for asker in self._askers if not asker.active and asker.served.state == "good"}
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> GuestChecksReport:
         askers = self._askers
         return {
-            "checks": [self._as_dict(asker) for asker in askers],
-            "proofs": [asdict(proof) for asker in askers if (proof := asker.proof())],
+            "checks": [self._check_status(asker) for asker in askers],
+            "proofs": [proof_to_json(proof) for asker in askers if (proof := asker.proof())],
         }
 
-    def _as_dict(self, asker: _Asker) -> dict[str, Any]:
+    def _check_status(self, asker: _Asker) -> GuestCheckStatus:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.
         served = asker.served if asker.active or asker.address in self._reached else ProbeState()
         return {
@@ -446,12 +434,12 @@ class GuestChecks:
             "port": asker.check.port,
             "address": asker.address,
             "active": asker.active,
-            "served": served.as_dict(),
-            "standby": asker.standby.as_dict(),
+            "served": served.result(),
+            "standby": asker.standby.result(),
         }
 
     def _begin(self, active: bool) -> None:
         for asker in self._askers:
             asker.ended.set()
         self._active = active
-        self._askers = [_Asker(active, self._own, self._in_use, **placed) for placed in self._setup.get("checks", ())]
+        self._askers = [_Asker(active, self._own, self._in_use, target) for target in self._setup.checks]

@@ -7,31 +7,34 @@ the active gateway fails a self-test that the passive one passes. A fault that b
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
 
-from ..agent.cluster import Cluster
 from ..alarms import Alarm
+from ..core.health.status import HealthStatus
+from ..core.rpc.dispatch import handles
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
-from .config import GuestCheck
-from .participant_config import checks_that_move, stated_by
+from .api import GuestCheckStatus, ProbeResult
+from .config import GuestCheck, ServicesConfig
+from .peer_api import GetGuestChecks, PeerGuestCheck, PeerGuestChecks
 
 #: Findings are judged this often while something fails, and while all is well, s.
 LOOK_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 5.0
 #: The passive gateway is asked this often while all is well, s; else at each look.
 ASK_INTERVAL_S = 10.0
-ASK_TIMEOUT_S = 2.0
 #: A finding takes this long from one gateway's probe to the other one's judgement, s.
 LAG_S = 3.0
 #: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
 FORGIVEN_AFTER_S = 600.0
 
 #: A gateway's results, by name of the check.
-Rows = Mapping[str, Mapping[str, Any]]
+Rows = Mapping[str, GuestCheckStatus]
+PeerRows = Mapping[str, PeerGuestCheck]
+Faults = Mapping[str, ProbeResult]
 
 _LOOK_AT = {
     "portal": Sentence("Check the portal's web server and the firewall."),
@@ -41,7 +44,7 @@ _LOOK_AT = {
 }
 
 
-def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
+def faults(mine: Rows, theirs: PeerRows) -> Faults:
     """Return what guests do not get from the active gateway, whichever gateway has found it."""
     return {
         name: row["served"]
@@ -51,7 +54,7 @@ def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
     }
 
 
-def why_stay(check: GuestCheck, found: Rows, mine: Rows, theirs: Rows) -> str:
+def why_stay(check: GuestCheck, found: Faults, mine: Rows, theirs: PeerRows) -> str:
     """Return why there is no failover for a fault; empty if there is one.
 
     :param found: all :func:`faults`.
@@ -86,20 +89,25 @@ class GuestMonitor:
     :param shown: returns this gateway's findings.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
-        self._cluster = cluster
+    def __init__(
+        self,
+        declared: ServicesConfig,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        shown: Callable[[], list[GuestCheckStatus]],
+    ) -> None:
+        self._heartbeat = heartbeat
         self._rpc = rpc
         self._shown = shown
-        self._checks = {check.name: check for check in stated_by(cluster).guest_checks}
-        self._numbers = checks_that_move(cluster)
-        self._theirs: Rows = {}
+        self._checks = {check.name: check for check in declared.guest_checks}
+        self._numbers = declared.role_moving_checks
+        self._theirs: PeerRows = {}
         self._ask_at = boot_time_s() + ASK_INTERVAL_S  # the peer saw the services down while this agent restarted
         self._worth_since: dict[str, float] = {}  #: since when a failover promises to fix a check
         self._moving: set[str] = set()
         self._reported: set[str] = set()  #: checks ever reported to the decision core
         self._failed: dict[str, float] = {}  #: checks that failed here while active, and when guests last suffered
         self._standby_bad: set[str] = set()
-        rpc.handle("guest_checks", lambda _sender, request: self._answer(request.get("failing") is True))
 
     def every_s(self) -> float:
         """Return the time until the next look."""
@@ -126,17 +134,15 @@ class GuestMonitor:
         self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
         self._reported |= self._moving
         for name in self._reported:
-            self._cluster.heartbeat.report_health(
-                Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving
-            )
+            self._heartbeat.report_health(Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving)
         return f"{len(found)} of {len(self._checks)} fail"
 
-    def status(self) -> list[dict[str, Any]]:
+    def status(self) -> list[GuestCheckStatus]:
         """Return this gateway's findings, and on the active one the faults that only the passive one sees."""
         found = faults(self._rows(active=True), self._theirs)
         return [{**row, "served": found.get(row["name"], row["served"])} for row in self._shown()]
 
-    def health(self) -> list[dict[str, Any]]:
+    def health(self) -> list[HealthStatus]:
         """Return the faults that count as ill health but are not reported to the decision core."""
         return [
             {"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
@@ -189,7 +195,7 @@ class GuestMonitor:
     def _rows(self, active: bool) -> Rows:
         return {row["name"]: row for row in self._shown() if row["active"] is active}
 
-    def _remember(self, mine: Rows, found: Rows, now: float) -> None:
+    def _remember(self, mine: Rows, found: Faults, now: float) -> None:
         """Keep what failed here, so that the role does not come back for the same fault."""
         standby = {name: row["standby"] for name, row in self._rows(active=False).items()}
         repaired = {name for name in self._standby_bad if name in standby and standby[name]["state"] == "good"}
@@ -199,15 +205,16 @@ class GuestMonitor:
         kept = {name: at for name, at in self._failed.items() if name not in repaired and now - at < FORGIVEN_AFTER_S}
         self._failed = kept | {name: now for name, fault in found.items() if not fault["upstream"]}
 
-    def _ask(self, failing: bool) -> Rows:
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+    def _ask(self, failing: bool) -> PeerRows:
+        peer = self._heartbeat.snapshot()["peer"]
         if not peer or peer["role"] != "passive":
             return {}
         try:
-            return dict(self._rpc.ask("guest_checks", timeout_s=ASK_TIMEOUT_S, failing=failing)["checks"])
+            return self._rpc.send(GetGuestChecks(failing=failing))["checks"]
         except ClusterError:  # an older version does not know the question
             return {}
 
-    def _answer(self, failing: bool) -> dict[str, Any]:
-        self._failed = failed = {name: boot_time_s() if failing else at for name, at in self._failed.items()}
+    @handles(GetGuestChecks)
+    def get_guest_checks(self, request: GetGuestChecks) -> PeerGuestChecks:
+        self._failed = failed = {name: boot_time_s() if request.failing else at for name, at in self._failed.items()}
         return {"checks": {name: {**row, "failed": name in failed} for name, row in self._rows(active=False).items()}}

@@ -5,18 +5,21 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from typing import Any
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence
-from .config import Check, check_from
+from ..values import read
+from .api import CheckStatus
+from .config import Check
 from .hooks import AppNotLoaded, Runner
+from .interface import Participant, alarm_to_json, proof_to_json
 from .subprocesses import Program
+from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
 #: Polling period for due checks, s.
 LOOK_INTERVAL_S = 0.2
@@ -34,10 +37,11 @@ class _Found:
     remedy: str = ""
 
 
-class Checks:
+class Checks(Participant):
     """The participant. Checks run on their own thread, so a slow check delays no step."""
 
-    name = "checks"
+    name = CHECKS.name
+    order = 70
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
@@ -47,11 +51,12 @@ class Checks:
         self._due: dict[str, float] = {}
         self._thread: threading.Thread | None = None
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._owner = str(setup.get("owner", ""))
-        self._checks = [check_from(row) for row in setup.get("checks", ())]
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup = read(ChecksSetup, data)
+        self._owner = setup.owner
+        self._checks = list(setup.checks)
         called = any(not check.command for check in self._checks)
-        self._runner.use(self.name, tuple(setup["runner"]) if called else (), self._owner)
+        self._runner.use(self.name, setup.runner if called else (), self._owner)
         self._runner.keep()
         self._found = {}
         self._due = {}
@@ -59,32 +64,24 @@ class Checks:
             self._thread = threading.Thread(target=self._run, name="checks", daemon=True)
             self._thread.start()
 
-    def before_active(self) -> None:
-        """Checks go on whatever the role."""
-
-    after_active = before_passive = after_passive = stop_now = before_active
-
     def tick(self, now_s: float) -> None:
         self._runner.keep()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> ChecksReport:
         now = boot_time_s()
         return {
-            "checks": [self._as_dict(check, now) for check in self._checks],
-            "proofs": [asdict(self._proof(check)) for check in self._checks if check.moves_role],
-            "alarms": [
-                Alarm(
-                    f"check_{check.name}",
-                    "critical" if check.moves_role else "warning",
-                    Sentence(
-                        "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem
-                    ),
-                    found.remedy,
-                ).as_dict()
-                for check in self._checks
-                if (found := self._found.get(check.name)) and found.problem
-            ],
+            "checks": [self._check_status(check, now) for check in self._checks],
+            "proofs": [proof_to_json(self._proof(check)) for check in self._checks if check.moves_role],
+            "alarms": [alarm_to_json(alarm) for alarm in self._alarms()],
         }
+
+    def _alarms(self) -> Iterator[Alarm]:
+        for check in self._checks:
+            if (found := self._found.get(check.name)) and found.problem:
+                text = Sentence(
+                    "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem
+                )
+                yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, found.remedy)
 
     def _proof(self, check: Check) -> Proof:
         """Only a check that may move the role has a proof. The others may depend on the role."""
@@ -101,7 +98,7 @@ class Checks:
         max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)  # they run in turn
         return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
-    def _as_dict(self, check: Check, now: float) -> dict[str, Any]:
+    def _check_status(self, check: Check, now: float) -> CheckStatus:
         found = self._found.get(check.name)
         return {
             "name": check.name,

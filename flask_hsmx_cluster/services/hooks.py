@@ -11,8 +11,8 @@ import socket
 import threading
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
+from typing import TypedDict
 
 from ..alarms import Alarm
 from ..errors import ClusterError
@@ -21,10 +21,13 @@ from ..logs import Trouble
 from ..readiness import Proof
 from ..sentence import Sentence, joined, printable_only, restored
 from ..settings.redaction import redacted_output
+from ..values import read
 from . import startable
-from .config import RUNNER_FD, Argv, Hook, stated_hook
-from .participant import Transition
+from .api import HookStatus
+from .config import RUNNER_FD, Argv, Hook
+from .interface import Participant, Transition, alarm_to_json, proof_to_json
 from .subprocesses import CommandFailed, Program, end, end_left_behind
+from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
 #: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
@@ -39,6 +42,15 @@ _SEE = Sentence("See the output of `flask cluster hooks` in the agent's log: jou
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 #: A failure is shown until the hook has worked again, or for this long, s.
 SHOWN_S = 24 * 3600.0
+
+
+class HookContext(TypedDict):
+    """What a hook learns of the role change."""
+
+    step: str
+    role: str
+    reason: str
+    term: int
 
 
 class AppNotLoaded(CommandFailed):
@@ -129,7 +141,7 @@ class Runner:
             self._waiting = {}
         threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
 
-    def call(self, number: int, limit_s: float, context: Mapping[str, Any] | None) -> None:
+    def call(self, number: int, limit_s: float, context: HookContext | None) -> None:
         """Run a callable and wait for it.
 
         :param context: the argument of a hook; None for a check.
@@ -236,10 +248,11 @@ class _Outcome:
     error: ClusterError | None
 
 
-class Hooks:
-    """The participant."""
+class Hooks(Participant):
+    """Calls the hooks of each step."""
 
-    name = "hooks"
+    name = HOOKS.name
+    order = 60
 
     def __init__(self, situation: Transition, runner: Runner) -> None:
         self._situation = situation
@@ -252,13 +265,13 @@ class Hooks:
         self._obstacle = ""  # why a hook's command could not be run
         self._inspected_at: float | None = None
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        owner = str(setup.get("owner", ""))
-        self._mark = f"{owner}:hooks"
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup = read(HooksSetup, data)
+        self._mark = f"{setup.owner}:hooks"
         end_left_behind(self._mark)
-        self._hooks = sorted((stated_hook(row) for row in setup.get("hooks", ())), key=lambda hook: hook.order)
+        self._hooks = sorted(setup.hooks, key=lambda hook: hook.order)
         called = any(not hook.command for hook in self._hooks)
-        self._runner.use(self.name, tuple(setup["runner"]) if called else (), owner)
+        self._runner.use(self.name, setup.runner if called else (), setup.owner)
         self._runner.keep()
 
     def before_active(self) -> None:
@@ -285,13 +298,13 @@ class Hooks:
             self._inspected_at = now_s
         self._runner.keep()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> HooksReport:
         now = boot_time_s()
         return {
             "ready": self._runner.ready or not self._runner.needed,
-            "hooks": [self._as_dict(hook, now) for hook in list(self._hooks)],
-            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
-            "proofs": [asdict(self._proof())] if self._hooks and self._is_passive else [],
+            "hooks": [self._hook_status(hook, now) for hook in list(self._hooks)],
+            "alarms": [alarm_to_json(alarm) for alarm in (*self._runner.alarms(), *self._alarms(now))],
+            "proofs": [proof_to_json(self._proof())] if self._hooks and self._is_passive else [],
         }
 
     def _obstacles(self) -> Iterator[str]:
@@ -331,7 +344,7 @@ class Hooks:
                     ),
                 )
 
-    def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
+    def _hook_status(self, hook: Hook, now: float) -> HookStatus:
         outcome = self._outcomes.get((hook.step, hook.name))
         return {
             "name": hook.name,
@@ -349,7 +362,7 @@ class Hooks:
 
         :raises CommandFailed: a hook failed; the others were still called.
         """
-        context = {"step": step, "role": role, "reason": self._situation.reason, "term": self._situation.term}
+        context = HookContext(step=step, role=role, reason=self._situation.reason, term=self._situation.term)
         failed = []
         for hook in (candidate for candidate in self._hooks if candidate.step == step):
             began = boot_time_s()
@@ -365,7 +378,7 @@ class Hooks:
         if failed:
             raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
 
-    def _call_one(self, hook: Hook, context: Mapping[str, Any]) -> None:
+    def _call_one(self, hook: Hook, context: HookContext) -> None:
         if hook.command:
             variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)

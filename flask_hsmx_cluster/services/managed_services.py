@@ -5,18 +5,20 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict
-from typing import Any
 
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..readiness import MAX_AGE_S, Proof
 from ..sentence import Sentence, joined
+from ..values import read
 from . import startable
-from .config import Argv, Service, service_from
+from .api import ServiceStatus
+from .config import Argv, Service
+from .interface import Participant, alarm_to_json, proof_to_json
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, end, end_left_behind
+from .worker_api import SERVICES, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
 #: Period of a service's status command, s.
@@ -153,7 +155,7 @@ class Managed:
             self.stale = error
             self.refresh_at = boot_time_s() + AGAIN_AFTER_S
 
-    def as_dict(self, wanted: bool) -> dict[str, Any]:
+    def status(self, wanted: bool) -> ServiceStatus:
         service = self.service
         state = "runs" if self.runs else "stopped"
         if self.runs is not wanted:
@@ -172,10 +174,11 @@ class Managed:
         }
 
 
-class FirmwareServices:
-    """The participant."""
+class FirmwareServices(Participant):
+    """Starts, stops and restarts the declared services."""
 
-    name = "services"
+    name = SERVICES.name
+    order = 50
 
     def __init__(self) -> None:
         self._all: list[Managed] = []
@@ -186,9 +189,10 @@ class FirmwareServices:
 
     # -- steps ------------------------------------------------------------------------------------------------
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._owner = setup.get("owner", self._owner)
-        stated = [service_from(row) for row in setup.get("services", ())]
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup = read(ServicesSetup, data)
+        self._owner = setup.owner or self._owner
+        stated = setup.services
         kept = {managed.service.name: managed for managed in self._all if managed.service in stated}
         gone = [managed for managed in self._all if managed.service.name not in kept]
         end_left_behind(
@@ -250,11 +254,11 @@ class FirmwareServices:
             except ClusterError as error:
                 managed.failed(error, now_s)
 
-    def status(self) -> dict[str, Any]:
-        shown = [managed.as_dict(self._wanted(managed)) for managed in list(self._all)]
-        alarms = [alarm.as_dict() for managed in list(self._all) for alarm in self._alarms(managed)]
+    def status(self) -> ServicesReport:
+        shown = [managed.status(self._wanted(managed)) for managed in list(self._all)]
+        alarms = [alarm_to_json(alarm) for managed in list(self._all) for alarm in self._alarms(managed)]
         max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._all)  # they are checked in turn
-        proofs = [] if self._allowed else [asdict(managed.proof(max_age_s)) for managed in list(self._all)]
+        proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._all)]
         return {"services": shown, "alarms": alarms, "proofs": proofs}
 
     # -- helpers ----------------------------------------------------------------------------------------------

@@ -5,33 +5,33 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
-from typing import Any
+from functools import partial
 
 from ..agent.cluster import Cluster
-from ..agent.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager, problem_status
+from ..agent.config import AgentConfig
+from ..agent.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager
 from ..agent.scheduler import Periodic
-from ..agent.workers import ServicesProcess
+from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
 from ..core.health.status import Status, provides
+from ..core.rpc.request import Reply, WorkerRequest
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
+from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..readiness import Proof
 from ..sentence import Sentence
-from . import api
+from ..settings.model import Settings
+from ..values import write
+from . import api, worker_api
+from .config import declared_services
 from .guest_monitor import GuestMonitor
-from .participant import Stage
-from .participant_config import (
-    BOUND_LEASES,
-    PARTS,
-    Part,
-    checks_that_move,
-    conntrack_has_gone,
-    conntrack_is_absent,
-    stated_by,
-)
+from .interface import Stage
+from .participant_config import ParticipantPlan, Planner, watchdog_timeout_s
+from .process import ServicesProcess
+from .worker_api import Configure, GetReport, ParticipantKey, Report, WorkerReport, WorkerSetup
 
 SET_UP_JOB = "services: set-up"
 LOOK_JOB = "services: look"
@@ -39,12 +39,12 @@ SET_UP_INTERVAL_S = 2.0
 LOOK_INTERVAL_S = 1.0
 #: Replaces both periods while only a missing conntrackd could give them work, s.
 ABSENT_INTERVAL_S = 5.0
-LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
 MAX_SILENT_S = 90.0
-SET_UP_TIMEOUT_S = 10.0
 #: The worker ticks twice a second. Its last tick counts for this long, s.
 MAX_TICK_AGE_S = 10.0
+
+PlanFunction = Callable[[Settings], ParticipantPlan | None]
 
 
 class ServicesManager(WorkerManager[ServicesProcess]):
@@ -57,27 +57,51 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def __init__(
         self,
         cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
         rpc: PeerRPC,
         worker: ServicesProcess,
         client: ServicesClient,
-        started: Callable[[], None] = lambda: None,
     ) -> None:
-        super().__init__(worker, started)
+        super().__init__(worker, heartbeat.listen_to_children)
         self._cluster = cluster
+        self._node_name = config.node_name
+        self._heartbeat = heartbeat
         self._client = client
+        self._declared = declared_services(config.services)
+        self._planner = Planner(cluster, config)
+        self._plan_functions: dict[str, PlanFunction] = {
+            worker_api.CONNTRACK.name: self._planner.plan_conntrack,
+            worker_api.PASSIVE_INTERNET.name: self._planner.plan_passive_internet,
+            worker_api.SERVICES.name: self._planner.plan_services,
+            worker_api.HOOKS.name: self._planner.plan_hooks,
+            worker_api.CHECKS.name: self._planner.plan_checks,
+            worker_api.GUEST_CHECKS.name: self._planner.plan_guest_checks,
+        }
+        self._applied_setup: WorkerSetup | None = None
+        self._report = _empty_report()
         self._conntrack_absent = False
-        self._needs_proof = False  # conntrackd alone has a proof of its own
+        self._needs_proof = False
         self._answered_at = boot_time_s()
-        self.registry = AlarmRegistry(cluster.store.record)
-        self._guests: GuestMonitor | None = None
-        if stated_by(self._cluster).guest_checks:
-            self._guests = GuestMonitor(self._cluster, rpc, lambda: self.shown("guest_checks").get("checks", []))
+        self.registry = AlarmRegistry(store.record)
+        self.guest_monitor: GuestMonitor | None = None
+        if self._declared.guest_checks:
+            self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._guest_check_results)
+
+    def add_participant(self, key: ParticipantKey[Report], plan: PlanFunction) -> None:
+        """Register a participant of another feature.
+
+        :param plan: returns None if it has nothing to do. Called every two seconds while this gateway is in a cluster.
+        """
+        self._plan_functions[key.name] = plan
 
     def periodic_jobs(self) -> Periodic:
+        guests = self.guest_monitor
         return {
-            SET_UP_JOB: (lambda: self._period_s(SET_UP_INTERVAL_S), self.set_up),
-            LOOK_JOB: (lambda: self._period_s(LOOK_INTERVAL_S), self.look),
-            **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
+            SET_UP_JOB: (partial(self._period_s, SET_UP_INTERVAL_S), self.set_up),
+            LOOK_JOB: (partial(self._period_s, LOOK_INTERVAL_S), self.look),
+            **({"services: guests": (guests.every_s, guests.look)} if guests else {}),
         }
 
     def needed(self) -> bool:
@@ -90,63 +114,61 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def _first_set_up(self) -> None:
         self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)
 
-    def set_up(self, tell_loop: bool = True, within_s: float = SET_UP_TIMEOUT_S) -> str:
-        """Start the process if it is needed and does not run, and tell it what has changed."""
+    def set_up(self, tell_loop: bool = True, within_s: float | None = None) -> str:
+        """Start the worker if it is needed and does not run, and configure it if anything has changed."""
         with ExitStack() as afterwards, self._setting_up():
-            parts = self._parts()
-            follow = bool(parts)
-            self._needs_proof = bool(parts.keys() - {"conntrack", "passive_internet"})
-            self._conntrack_absent = self._cluster.revision_state() is not None and conntrack_is_absent(self._cluster)
-            self._client.checks = checks_that_move(self._cluster)
+            settings = self._cluster.settings()
+            plans = self._plan_participants(settings) if settings else {}  # outside of a cluster there are no roles
+            follow = bool(plans)
+            self._needs_proof = any(plan.needs_proof for plan in plans.values())
+            self._conntrack_absent = settings is not None and self._planner.is_conntrackd_missing(settings)
+            self._client.checks = self._declared.role_moving_checks
             self._client.awaited = frozenset(
                 stage
-                for part in parts.values()
-                for stage, wanted in ((BEFORE_ACTIVE, part.before_active), (BEFORE_PASSIVE, part.before_passive))
-                if wanted
+                for plan in plans.values()
+                for stage, delays in ((BEFORE_ACTIVE, plan.delays_activation), (BEFORE_PASSIVE, plan.delays_handover))
+                if delays
             )
             changed = follow != self._client.follow
             self._client.follow = follow
             if changed and tell_loop:
                 afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
-            if not follow:
+            if settings is None or not plans:
                 afterwards.callback(self.update_alarms)  # the other job is dormant
-            return self._set_up(parts, within_s)
+                self._stop_worker(within_s)
+                return "nothing follows the role"
+            setups = {name: write(plan.setup) for name, plan in plans.items()}
+            self._configure_worker(WorkerSetup(bound_s=watchdog_timeout_s(settings), participants=setups), within_s)
+            return "set up"
 
-    def _parts(self) -> dict[str, Part]:
-        if self._cluster.revision_state() is None:
-            return {}  # outside of a cluster there are no roles
-        found = {name: part(self._cluster) for name, part in PARTS.items()}
-        return {name: part for name, part in found.items() if part is not None}
+    def _plan_participants(self, settings: Settings) -> dict[str, ParticipantPlan]:
+        return {name: plan for name, make_plan in self._plan_functions.items() if (plan := make_plan(settings))}
 
-    def _set_up(self, parts: dict[str, Part], within_s: float) -> str:
-        if not parts:
-            if self._worker.alive():
-                if self._in_force:  # packet rules and the like do not end with the process
-                    with suppress(ClusterError):
-                        self._configure({**self._in_force, "participants": {}}, within_s)
-                self._worker.stop()
-            self._in_force = None
-            self._shown = {}
-            return "nothing follows the role"
-        lease_s = self._cluster.require_revision_state().applied.settings.advanced.lease_s
-        wanted = {
-            "bound_s": BOUND_LEASES * lease_s,
-            "participants": {name: dict(part.setup) for name, part in parts.items()},
-        }
+    def _stop_worker(self, within_s: float | None) -> None:
+        if self._worker.alive():
+            if self._applied_setup:  # packet rules and the like do not end with the process
+                with suppress(ClusterError):
+                    self._worker.send(Configure(setup={**self._applied_setup, "participants": {}}), within_s)
+            self._worker.stop()
+        self._applied_setup = None
+        self._report = _empty_report()
+
+    def _configure_worker(self, setup: WorkerSetup, within_s: float | None) -> None:
         if self._ensure_running():
+            self._applied_setup = None
             self._answered_at = boot_time_s()
-            self._shown = {**self._shown, "ticked_at": None}  # its predecessor's ticks prove nothing
-        if wanted != self._in_force:
-            self._configure(wanted, within_s)
-        return "set up"
+            self._report = {**self._report, "ticked_at": None}  # its predecessor's ticks prove nothing
+        if setup != self._applied_setup:
+            self._worker.send(Configure(setup=setup), within_s)
+            self._applied_setup = setup
 
     def look(self) -> str:
-        """Fetch the participants' status, and update alarms and health."""
-        if self._in_force is None:
+        """Fetch the participants' reports, and update alarms and health."""
+        if self._applied_setup is None:
             self.update_alarms()
             return "nothing follows the role"
         try:
-            self._shown = self._worker.ask("look", LOOK_TIMEOUT_S)
+            self._report = self._worker.send(GetReport())
             self._answered_at = boot_time_s()
         except ClusterError as error:
             self._problem = error
@@ -157,21 +179,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         finally:
             self.update_alarms()
         self._report_health()
-        return str(self._shown["stage"])
+        return self._report["stage"]
 
     def _report_health(self) -> None:
         """Let the decision core weigh the checks that may move the role."""
-        found = {check["name"]: check["state"] for check in self.shown("checks").get("checks", ())}
+        report = self.report_of(worker_api.CHECKS)
+        found = {check["name"]: check["state"] for check in report["checks"]} if report else {}
         for number, name in enumerate(self._client.checks):
             if name in found:
-                self._cluster.heartbeat.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
+                self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
 
-    def command(self, participant: str, **wish: Any) -> None:
-        """Pass an operator's command to a participant.
-
-        :raises ClusterError: it is refused.
-        """
-        self._worker.ask("command", LOOK_TIMEOUT_S, participant=participant, **wish)
+    def send(self, request: WorkerRequest[Reply]) -> Reply:
+        """Send a request that a participant handles."""
+        return self._worker.send(request)
 
     # -- status -------------------------------------------------------------------------------------------------
 
@@ -182,51 +202,55 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self.set_up()
 
     def declarations(self) -> Iterator[str]:
-        firmware = stated_by(self._cluster)
+        firmware = self._declared
         yield from (Sentence("Service %(name)s", name=service.name) for service in firmware.services)
         yield from (Sentence("Hook %(name)s (%(step)s)", name=hook.name, step=hook.step) for hook in firmware.hooks)
 
     def amend_status(self, status: Status) -> None:
-        status["node"]["health"] += self.health()
+        if self.guest_monitor:
+            status["node"]["health"] += self.guest_monitor.health()
 
     @provides(api.STATUS)
-    def status(self) -> dict[str, Any] | None:
-        """Return what the verb ``status`` shows; None where nothing follows the role, nor could."""
+    def status(self) -> api.ServicesStatus | None:
         if not self._client.follow and not self._conntrack_absent:
             return None
-        participants = self._shown.get("participants", {})
-        firmware = participants.get("services", {})
-        hooks = participants.get("hooks", {})
-        checks = participants.get("checks", {})
+        problem = self._problem
+        services = self.report_of(worker_api.SERVICES)
+        hooks = self.report_of(worker_api.HOOKS)
+        checks = self.report_of(worker_api.CHECKS)
         return {
-            **problem_status(self._problem),
-            "stage": self._shown.get("stage", ""),
-            "services": firmware.get("services", []),
-            "hooks": hooks.get("hooks", []),
-            "hooks_ready": hooks.get("ready", True),
-            "checks": checks.get("checks", []),
-            "guest_checks": self._guests.status() if self._guests else [],
-            "conntrack": {"state": "absent"} if self._conntrack_absent else self.shown("conntrack"),
-            "passive_internet": self.shown("passive_internet"),
+            "problem": problem.message if problem else "",
+            "remedy": problem.remedy if problem else "",
+            "stage": self._report["stage"],
+            "services": services["services"] if services else [],
+            "hooks": hooks["hooks"] if hooks else [],
+            "hooks_ready": hooks["ready"] if hooks else True,
+            "checks": checks["checks"] if checks else [],
+            "guest_checks": self.guest_monitor.status() if self.guest_monitor else [],
+            "conntrack": {"state": "absent"} if self._conntrack_absent else self.conntrack_status(),
+            "passive_internet": self.report_of(worker_api.PASSIVE_INTERNET) or {},
         }
 
-    def health(self) -> list[dict[str, Any]]:
-        """Return ill health that moves no role, as the verb ``status`` shows it."""
-        return self._guests.health() if self._guests else []
+    def report_of(self, key: ParticipantKey[Report]) -> Report | None:
+        """Return a participant's last report; None before the first."""
+        return key.report_in(self._report["participants"])
 
-    def shown(self, participant: str) -> dict[str, Any]:
-        """Return a participant's last status; empty before the first."""
-        return dict(self._shown.get("participants", {}).get(participant, {}))
+    def conntrack_status(self) -> api.ConntrackStatus:
+        return self.report_of(worker_api.CONNTRACK) or {}
+
+    def _guest_check_results(self) -> list[api.GuestCheckStatus]:
+        report = self.report_of(worker_api.GUEST_CHECKS)
+        return report["checks"] if report else []
 
     def proofs(self) -> list[Proof]:
         if not self._needs_proof or self._cluster.role() != "passive":
             return []
-        shown = self._shown
+        shown = self._report
         problem = self._problem
         subject = Sentence("The process for services and hooks")
         if problem:
             return [Proof("services", subject, False, problem.message, boot_time_s())]
-        if shown.get("stage") != Stage.PASSIVE or not self._worker.alive():
+        if shown["stage"] != Stage.PASSIVE or not self._worker.alive():
             return [
                 Proof("services", subject, False, Sentence("The passive gateway's services have not reported yet."))
             ]
@@ -253,26 +277,29 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         yield from self._stalled_alarms()
         problem = self._problem
         if problem and self._client.follow:
-            name = self._cluster.config.node_name
             yield Alarm(
                 "services",
                 "critical",
                 Sentence(
                     "Services on %(name)s cannot be started or stopped with its role: %(why)s",
-                    name=name,
+                    name=self._node_name,
                     why=problem.message,
                 ),
                 problem.remedy,
             )
-        if self._conntrack_absent and conntrack_has_gone(self._cluster):
+        if self._conntrack_absent and self._planner.has_conntrackd_run():
             yield Alarm(
                 "conntrack",
                 "warning",
                 Sentence("conntrackd is no longer installed: guests' connections will break at a failover."),
                 Sentence("Run `apt-get install conntrackd`. It is then used automatically."),
             )
-        if self._guests:
-            yield from self._guests.alarms()
-        for shown in self._shown.get("participants", {}).values():
+        if self.guest_monitor:
+            yield from self.guest_monitor.alarms()
+        for shown in self._report["participants"].values():
             for alarm in shown.get("alarms", ()):
                 yield Alarm(alarm["key"], alarm["severity"], alarm["text"], alarm["remedy"])
+
+
+def _empty_report() -> WorkerReport:
+    return WorkerReport(stage="", ticked_at=None, participants={})

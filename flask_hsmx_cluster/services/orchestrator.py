@@ -8,12 +8,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
-from .participant import Commanded, Exclusive, Participant, Stage
+from .interface import Participant, Stage
+from .worker_api import WorkerReport
 
 log = logging.getLogger(__name__)
 #: Time limits of a ``before_*`` stage, s: for all participants together, and for one. A hanging hook must not leave
@@ -37,7 +37,7 @@ class _Lane:
 
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
-        self.setup: Mapping[str, Any] = {}
+        self.setup: Mapping[str, object] = {}
         self._pool = ThreadPoolExecutor(1, thread_name_prefix=participant.name)
         self._last: Future[None] | None = None
         self._aborts: list[threading.Thread] = []
@@ -95,7 +95,7 @@ class Orchestrator:
             self._wanted = (stage, turn)
             self._changed.notify_all()
 
-    def configure(self, setups: Mapping[str, Mapping[str, Any]]) -> None:
+    def configure(self, setups: Mapping[str, Mapping[str, object]]) -> None:
         """Give each participant its part of the set-up, by name, and wait for it.
 
         :raises ClusterError: the first refusal; the others have theirs.
@@ -142,18 +142,8 @@ class Orchestrator:
         while (self._wanted != self._at or any(lane.busy for lane in self._lanes)) and boot_time_s() < deadline:
             time.sleep(0.01)
 
-    def command(self, participant: str, **wish: Any) -> None:
-        """Pass an operator's command to a participant.
-
-        :raises ClusterError: it is refused.
-        """
-        for lane in self._lanes:
-            if lane.participant.name == participant and isinstance(lane.participant, Commanded):
-                return lane.participant.command(**wish)
-        raise ClusterError(Sentence("%(participant)s accepts no commands.", participant=participant))
-
-    def status(self) -> dict[str, Any]:
-        """Return the stage, the boot time of the last tick, and what each participant shows, by its name."""
+    def status(self) -> WorkerReport:
+        """Return the stage, the boot time of the last tick, and each participant's report."""
         shown = {lane.participant.name: lane.participant.status() for lane in self._lanes}
         stage = self._at[0] if self._at else Stage.PASSIVE
         return {"stage": stage.value, "ticked_at": self._ticked_at, "participants": shown}
@@ -218,7 +208,7 @@ class Orchestrator:
 
     def _downwards(self) -> list[_Lane]:
         """Return the lanes in the order in which they become passive."""
-        return sorted(reversed(self._lanes), key=lambda lane: not isinstance(lane.participant, Exclusive))
+        return sorted(reversed(self._lanes), key=lambda lane: not lane.participant.exclusive)
 
     def _wait(self, future: Future[None], deadline: float, ticking: Stage | None) -> bool:
         """Wait for a step, unless the agent wants something else meanwhile; False: it was too slow.

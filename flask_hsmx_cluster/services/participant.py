@@ -1,114 +1,23 @@
-"""The interface of a participant: a component that starts and stops with the role.
-
-Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
-:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes; addresses
-go; :meth:`Participant.after_passive`. A gateway that becomes passive for any other reason has only the last step.
-
-Each participant has one thread, on which all its methods are called but two: :meth:`Participant.stop_now` and
-:meth:`Participant.status` come from other threads, at any time. That thread lives as long as the process, so that
-a child with ``PR_SET_PDEATHSIG`` that it starts ends with the process, and no sooner.
-"""
+"""The participants that this feature adds to the services worker."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from enum import StrEnum
-from typing import Any, Protocol, runtime_checkable
+from .conntrack import ConnectionTracking
+from .guest_checks import GuestChecks
+from .health_checks import Checks
+from .hooks import Hooks, Runner
+from .interface import Participant, Transition
+from .managed_services import FirmwareServices
+from .passive_internet import PassiveInternet
 
 
-class Stage(StrEnum):
-    """A stage of a role change. Its value is the name of the step that leads to it."""
-
-    BEFORE_ACTIVE = "before_active"
-    ACTIVE = "after_active"
-    BEFORE_PASSIVE = "before_passive"
-    PASSIVE = "after_passive"
-
-    @property
-    def upwards(self) -> bool:
-        """Whether it leads to the active role."""
-        return self in (Stage.BEFORE_ACTIVE, Stage.ACTIVE)
-
-
-class Participant(Protocol):
-    """One thing that follows the role. Plug it in at :func:`.worker.participants`.
-
-    A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again
-    (a handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway
-    that never was active, too.
-    """
-
-    name: str
-
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        """Apply the participant's configuration; empty: nothing to do. Called on each change, at any stage.
-
-        :raises ClusterError: it cannot be used.
-        """
-
-    def before_active(self) -> None:
-        """The addresses are not there yet, and wait: a second at most for all participants."""
-
-    def after_active(self) -> None:
-        """The addresses are there and announced."""
-
-    def before_passive(self) -> None:
-        """A handover on request: the addresses are still there, the other gateway waits. As quick as possible."""
-
-    def after_passive(self) -> None:
-        """The addresses are gone. Nothing that must run on one gateway only may be left. All do it at the same time."""
-
-    def stop_now(self) -> None:
-        """End at once what must run on one gateway only, whatever the thread is doing; no step begins it again before
-        the next before_active.
-
-        The agent is dead or silent, or the role has gone while an earlier step still runs.
-        """
-
-    def tick(self, now_s: float) -> None:
-        """Reconcile the actual with the wanted state. Called about every 0.5 s between steps.
-
-        :param now_s: boot time, s.
-        """
-
-    def status(self) -> dict[str, Any]:
-        """Return the status without blocking.
-
-        The entry ``alarms`` is a list of :meth:`Alarm.as_dict`. The entry ``proofs`` has the fields of each
-        :class:`Proof`, and counts on the passive gateway.
-        """
-
-
-@runtime_checkable
-class Exclusive(Protocol):
-    """A participant that must never run on both gateways. It is stopped first."""
-
-    exclusive: bool
-
-
-@runtime_checkable
-class Commanded(Protocol):
-    """A participant that accepts operators' commands."""
-
-    def command(self, **wish: Any) -> None:
-        """Run a command, on any thread.
-
-        :raises ClusterError: it is refused.
-        """
-
-
-@dataclass
-class Transition:
-    """The latest role change, as the agent reported it. The worker updates it; participants read it.
-
-    :param reason: why the role changes, as text.
-    :param term: the term that begins or ends.
-    :param released: the peer has certainly stopped its active-only services.
-    :param at: when the agent first reported it, boot time in s.
-    """
-
-    reason: str = ""
-    term: int = 0
-    released: bool = False
-    at: float = 0.0
+def create_participants(transition: Transition) -> list[Participant]:
+    runner = Runner()
+    return [
+        ConnectionTracking(),
+        PassiveInternet(),
+        FirmwareServices(),
+        Hooks(transition, runner),
+        Checks(runner),
+        GuestChecks(),
+    ]

@@ -14,12 +14,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..linux.nftables import checked_address, checked_port, run
-from ..values import Address
+from ..values import Address, read
+from .interface import Participant
+from .worker_api import PASSIVE_INTERNET, PassiveInternetReport, PassiveInternetSetup
 
 log = logging.getLogger(__name__)
 
@@ -50,12 +51,12 @@ class PassiveInternetConfig:
     peer: Address
 
     @classmethod
-    def parsed(cls, setup: Mapping[str, Any]) -> PassiveInternetConfig:
+    def parsed(cls, setup: PassiveInternetSetup) -> PassiveInternetConfig:
         """Validate the configuration from the agent.
 
         :raises ClusterError: a value is invalid.
         """
-        host, _, port = str(setup["target"]).rpartition(":")
+        host, _, port = setup["target"].rpartition(":")
         link = setup["link"]
         return cls(
             Path(setup["marker"]),
@@ -97,10 +98,11 @@ def rules(setup: PassiveInternetConfig, active: bool) -> str:
     }}"""
 
 
-class PassiveInternet:
-    """The participant. A configuration with only a marker removes leftover routes and rules."""
+class PassiveInternet(Participant):
+    """Sets the route and rules of each role. A configuration with only a marker removes leftover routes and rules."""
 
-    name = "passive_internet"
+    name = PASSIVE_INTERNET.name
+    order = 30
 
     def __init__(self) -> None:
         self._setup: PassiveInternetConfig | None = None
@@ -109,9 +111,10 @@ class PassiveInternet:
         self._stopped = False
         self._looking: threading.Thread | None = None
         self._next_reconcile_s = self._next_look_s = 0.0
-        self._seen: dict[str, Any] = {}
+        self._seen: PassiveInternetReport = {}
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup: PassiveInternetSetup = read(PassiveInternetSetup, data)
         wanted = PassiveInternetConfig.parsed(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
             self._remove(self._setup.family[0])
@@ -135,9 +138,6 @@ class PassiveInternet:
 
     def after_active(self) -> None:
         self._reconcile()
-
-    def before_passive(self) -> None:
-        pass
 
     def after_passive(self) -> None:
         with self._lock:
@@ -167,10 +167,7 @@ class PassiveInternet:
             self._looking = threading.Thread(target=self._look, args=(self._setup,), name="outside", daemon=True)
             self._looking.start()
 
-    def status(self) -> dict[str, Any]:
-        """Return the state (``off``; ``lending`` while active; ``unknown``, ``reachable``, ``unreachable`` while
-        passive), what was looked at, whether it is reached through the other gateway, and after how many ms.
-        """
+    def status(self) -> PassiveInternetReport:
         if self._setup is None:
             return {"state": "off"}
         host, port = self._setup.target
@@ -223,7 +220,7 @@ class PassiveInternet:
                 reached = found.getpeername()[0]
             took_ms = round((time.monotonic() - began) * 1000, 1)
             way = self._goes_through_peer(setup, reached)
-            seen: dict[str, Any] = {"state": "reachable", "took_ms": took_ms, "through_peer": way}
+            seen: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": way}
         except ClusterError as error:
             seen = {"state": "unreachable", "problem": error.message}
         except OSError as error:

@@ -1,6 +1,6 @@
 """The services worker: follows the agent's stages, and stops active-only services if the agent is dead or silent.
 
-The agent sends its stage on the prompt socket at each change and each renewal of the address lease. After a silence of
+The agent sends its stage on the fast socket at each change and each renewal of the address lease. After a silence of
 ``bound_s``, which is shorter than the lease, the peer may soon be active.
 """
 
@@ -13,23 +13,16 @@ import select
 import signal
 import threading
 import time
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable
 
-from ..errors import ClusterError, cause_of
-from ..files.participant import DeclaredFiles
+from ..core.rpc.dispatch import handles
+from ..core.rpc.worker_api import SetStage, StageReachedEvent, StepFailedEvent
+from ..errors import ClusterError
 from ..linux.clock import boot_time_s
-from ..pppoe.participant import PPPoE
-from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
-from .conntrack import ConnectionTracking
-from .guest_checks import GuestChecks
-from .health_checks import Checks
-from .hooks import Hooks, Runner
-from .managed_services import FirmwareServices
+from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from .interface import Participant, Stage, Transition
 from .orchestrator import Orchestrator
-from .participant import Participant, Stage, Transition
-from .passive_internet import PassiveInternet
+from .worker_api import Configure, GetReport, WorkerReport
 
 log = logging.getLogger(__name__)
 #: Without a set-up the agent may be silent this long, s.
@@ -40,32 +33,18 @@ SETTLE_S = 1.0
 SAY_INTERVAL_S = 600.0
 
 
-def participants(situation: Transition) -> list[Participant]:
-    """Return the participants in activation order. A handover stops them in reverse.
-
-    The agent sends each one its set-up, made by the function of the same name in ``participant_config.PARTS``.
-    """
-    runner = Runner()
-    return [
-        PPPoE(situation),
-        ConnectionTracking(),
-        PassiveInternet(),
-        DeclaredFiles(situation),
-        FirmwareServices(),
-        Hooks(situation, runner),
-        Checks(runner),
-        GuestChecks(),
-    ]
-
-
 class ServicesWorker:
     """Serves the agent until it goes."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
+    def __init__(
+        self, prompt: AgentSocket, patient: AgentSocket, participants: Iterable[Participant], transition: Transition
+    ) -> None:
+        ordered = sorted(participants, key=lambda participant: participant.order)
         self._prompt = prompt
         self._patient = patient
-        self._situation = Transition()
-        self._orchestrator = Orchestrator(participants(self._situation), self._failed, self._reached)
+        self._situation = transition
+        self._orchestrator = Orchestrator(ordered, self._failed, self._reached)
+        self._dispatcher = WorkerDispatcher(self, *ordered)
         self._bound_s = BOUND_S
         self._heard_at = boot_time_s()
         self._said: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
@@ -73,22 +52,22 @@ class ServicesWorker:
         self._ending = threading.RLock()
 
     def run(self) -> None:
-        """Serve both sockets until the agent closes the prompt one. Call :meth:`end` afterwards."""
-        threading.Thread(target=self._serve_patient, name="patient", daemon=True).start()
+        """Serve both sockets until the agent closes the fast one. Call :meth:`end` afterwards."""
+        threading.Thread(target=self._serve_patient, name="slow socket", daemon=True).start()
         threading.Thread(target=self._watch, name="watch", daemon=True).start()
         turn = None
         while (message := self._prompt.read()) is not None:
             # When the agent sent it counts, not when this process came to read it.
             self._heard_at = max(self._heard_at, message["at"])
             if boot_time_s() - self._heard_at < self._bound_s:
-                request = message["arguments"]
-                self._situation.reason = request["reason"]
-                self._situation.term = request["term"]
-                self._situation.released = request["released"]
-                if request["turn"] != turn:  # each keep-alive repeats the turn
-                    turn = request["turn"]
+                request = SetStage(**message["arguments"])  # unchecked, because a failover waits for it
+                self._situation.reason = request.reason
+                self._situation.term = request.term
+                self._situation.released = request.released
+                if request.turn != turn:  # each keep-alive repeats the turn
+                    turn = request.turn
                     self._situation.at = message["at"]
-                self._orchestrator.want(Stage(request["stage"]), request["turn"])
+                self._orchestrator.want(Stage(request.stage), request.turn)
 
     def _watch(self) -> None:
         """Stop active-only services when the agent has been silent for too long."""
@@ -115,31 +94,18 @@ class ServicesWorker:
             os._exit(0)
 
     def _serve_patient(self) -> None:
-        while (message := self._patient.read()) is not None:
-            self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
+        self._dispatcher.serve(self._patient)
         self.end()
 
-    def _carry_out(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        try:
-            match message["verb"]:
-                case "configure":
-                    setup = message["arguments"]["setup"]
-                    self._bound_s = float(setup["bound_s"])
-                    self._bound_changed.set()
-                    self._orchestrator.configure(setup["participants"])
-                    return {"ok": True, "result": {}}
-                case "look":
-                    return {"ok": True, "result": self._orchestrator.status()}
-                case "command":
-                    self._orchestrator.command(**message["arguments"])
-                    return {"ok": True, "result": {}}
-                case verb:
-                    raise ClusterError(Sentence("Unknown request: %(verb)s.", verb=verb))
-        except ClusterError as error:
-            return {"ok": False, "error": error.as_dict()}
-        except Exception as error:
-            log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
+    @handles(Configure)
+    def configure(self, request: Configure) -> None:
+        self._bound_s = request.setup["bound_s"]
+        self._bound_changed.set()
+        self._orchestrator.configure(request.setup["participants"])
+
+    @handles(GetReport)
+    def get_report(self) -> WorkerReport:
+        return self._orchestrator.status()
 
     def _failed(self, name: str, step: str, error: ClusterError) -> None:
         said, at = self._said.get(name, ("", float("-inf")))
@@ -147,18 +113,18 @@ class ServicesWorker:
         if step == "tick" and (said == error.message or now - at < SAY_INTERVAL_S):
             return  # again, perhaps in other words
         self._said[name] = error.message, now
-        self._tell(event="failed", participant=name, step=step, error=error.as_dict())
+        self._tell(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
     def _reached(self, stage: Stage, turn: int) -> None:
-        self._tell(event="reached", stage=stage.value, turn=turn)
+        self._tell(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
 
-    def _tell(self, **message: Any) -> None:
+    def _tell(self, event: StepFailedEvent | StageReachedEvent) -> None:
         with contextlib.suppress(OSError):  # the agent has gone; the reading thread notices
-            self._prompt.write(message)
+            self._prompt.write(event)
 
 
-def main() -> None:
-    process = ServicesWorker(*sockets_to_agent())
+def main(participants: Iterable[Participant], transition: Transition) -> None:
+    process = ServicesWorker(*sockets_to_agent(), participants, transition)
     # The agent stops this process with SIGTERM.
     signal.signal(signal.SIGTERM, lambda *_: process.end())
     try:

@@ -158,6 +158,10 @@ class ConntrackSetup(TypedDict):
     shared: list[str]
 
 
+class ConntrackReport(ConntrackStatus, ParticipantReport):
+    pass
+
+
 class PassiveInternetSetup(TypedDict, total=False):
     """With only ``marker``, leftover routes and rules are removed."""
 
@@ -166,9 +170,13 @@ class PassiveInternetSetup(TypedDict, total=False):
     link: LinkEnds
 
 
+class PassiveInternetReport(PassiveInternetStatus, ParticipantReport):
+    pass
+
+
 SERVICES = ParticipantKey[ServicesReport]("services")
 HOOKS = ParticipantKey[HooksReport]("hooks")
 CHECKS = ParticipantKey[ChecksReport]("checks")
 GUEST_CHECKS = ParticipantKey[GuestChecksReport]("guest_checks")
-CONNTRACK = ParticipantKey[ConntrackStatus]("conntrack")
-PASSIVE_INTERNET = ParticipantKey[PassiveInternetStatus]("passive_internet")
+CONNTRACK = ParticipantKey[ConntrackReport]("conntrack")
+PASSIVE_INTERNET = ParticipantKey[PassiveInternetReport]("passive_internet")
