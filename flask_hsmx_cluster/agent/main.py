@@ -18,10 +18,12 @@ from pathlib import Path
 
 from .. import features, logs
 from ..arbiter.config import ArbiterConfig
+from ..arbiter.process import ArbiterProcess
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..decision.graceful_restart import MAX_RESTART_S
 from ..errors import ClusterError
+from ..files.process import FilesProcess
 from ..heartbeat.loop import HeartbeatLoop
 from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
@@ -29,7 +31,9 @@ from ..heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..linux.clock import boot_time_s
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
+from ..replication.process import ReplicatorProcess
 from ..sentence import Sentence
+from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
@@ -42,15 +46,14 @@ from .scheduler import Jobs, Periodic
 from .store.background_writer import StoreWriter
 from .store.sqlite import StoreDamaged, StoreError
 from .wiring import open_store, register_features
-from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
-LEAVE_AFTER_S = 0.1
+EXIT_DELAY_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
 WATCHDOG_INTERVAL_S = 1.0
 #: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
-LOOK_AGAIN_S = 10.0
+RETRY_INTERVAL_S = 10.0
 #: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
 EXIT_FAILED = 70
 #: A thread that waits for the interpreter must not wait long: the heartbeat is one of them.
@@ -110,7 +113,7 @@ def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
 
     def schedule(periodic: Periodic) -> None:
         for name, (period_s, work) in periodic.items():
-            jobs.every(name, period_s, work, apart=name in urgent)
+            jobs.add_periodic(name, period_s, work, urgent=name in urgent)
 
     for manager in agent.managers:
         manager.schedule_jobs(schedule)
@@ -127,8 +130,11 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs = Jobs()
     replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
-    stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
-    client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
+    arbiter_config = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
+    arbiter = ArbiterClient(
+        ArbiterProcess(config.log_level) if arbiter_config else None,
+        arbiter_config is not None and arbiter_config.required,
+    )
     loop = HeartbeatLoop(
         writer,
         TermMemory.of(config.state_dir),
@@ -137,7 +143,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         link=replicator,
         synchronous=config.synchronous,
         services=services,
-        arbiter=client,
+        arbiter=arbiter,
     )
     files = FilesProcess(config.log_level)
     ended = Shutdown()
@@ -150,7 +156,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
 
     def leave() -> None:
         leaving.set()
-        threading.Timer(LEAVE_AFTER_S, stop).start()
+        threading.Timer(EXIT_DELAY_S, stop).start()
 
     agent = Agent(
         config,
@@ -160,11 +166,11 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
             ReplicatorProcess: replicator,
             ServicesProcess: services,
             ServicesClient: loop.services,
-            ArbiterClient: client,
+            ArbiterClient: arbiter,
             FilesProcess: files,
             Tracer: Tracer(),
         },
-        wake=jobs.soon,
+        wake=jobs.wake,
         job_status=jobs.as_dicts,
         exit_process=leave,
         post=partial(post, stalled=set()),
@@ -181,7 +187,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     def follow_role() -> None:
         for manager in agent.managers:
             manager.notice_role()
-        jobs.soon(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
+        jobs.wake(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
 
     for role in ("active", "passive"):
         writer.when(role, follow_role)
@@ -215,7 +221,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
     ending()
-    jobs.let_end()
+    jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()
     else:
@@ -226,8 +232,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs.stop()
     services.stop()
     files.stop()
-    if client.link is not None:
-        client.link.stop()
+    if arbiter.link is not None:
+        arbiter.link.stop()
     replicator.stop()
     writer.close()
     if startup is not None:
@@ -242,10 +248,10 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
         signal.signal(number, lambda *_: ended.set())
     notify = Watchdog()
     features.load("api")
-    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(LEAVE_AFTER_S, ended.set).start())
+    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(EXIT_DELAY_S, ended.set).start())
     server = ControlServer(config, dispatcher)
     server.start()
-    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + LOOK_AGAIN_S
+    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + RETRY_INTERVAL_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:
         notify.ping()
     server.stop()

@@ -7,15 +7,16 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from ..core.health.ports import PortJson
 from ..errors import NetworkError
 from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, placed
-from ..linux.frames import FrameRequest
+from ..linux.frame_builder import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
 from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
-from ..networks.rules import router_of
 from ..sentence import Sentence
+from ..settings.model import router_of
 from . import topology
 from .announcements import FrameBook
 from .topology import Membership
@@ -34,6 +35,25 @@ def ports_now() -> list[Port]:
         return read_ports(requests)
     finally:
         requests.close()
+
+
+def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
+    """Return a port as the control socket carries it, without the ``shared`` addresses."""
+    own = [
+        str(address.interface)
+        for address in port.addresses
+        if str(address.interface.ip) not in shared and not address.interface.is_link_local
+    ]
+    expiring = {str(address.interface) for address in port.addresses if address.valid_s is not None}
+    return {
+        "name": port.name,
+        "mac": port.mac,
+        "carrier": port.carrier,
+        "addresses": own,
+        "leased": [address for address in own if address in expiring],
+        "kind": port.kind,
+        "mtu": port.mtu,
+    }
 
 
 def mac_of(port: Port) -> bytes:

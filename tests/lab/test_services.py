@@ -59,15 +59,17 @@ class Pair:
 
     def notes(self, since: int = 0) -> list[Noted]:
         lines = self.record.read_text().splitlines()[since:]
-        return [Noted(name[-1], what, there == "1") for name, what, there in (line.split() for line in lines)]
+        return [Noted(name[-1], what, detail == "1") for name, what, detail in (line.split() for line in lines)]
 
     def mark(self) -> int:
         return len(self.record.read_text().splitlines())
 
     def wait_for(self, gateway: str, what: str, since: int, seconds: float = 15) -> None:
-        found = within(seconds, lambda: any((one.gateway, one.what) == (gateway, what) for one in self.notes(since)))
-        logs = "\n".join(one.log("agent")[-1500:] for one in self.lab.gateways)
-        assert found, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
+        happened = within(
+            seconds, lambda: any((note.gateway, note.what) == (gateway, what) for note in self.notes(since))
+        )
+        logs = "\n".join(gateway.log("agent")[-1500:] for gateway in self.lab.gateways)
+        assert happened, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
 
 
 def services(directory: Path) -> list[dict[str, Any]]:
@@ -131,8 +133,8 @@ def pair(formed: Pair) -> Pair:
 
 
 def hooks_ready(gateway: Gateway) -> bool:
-    found = shown(gateway)
-    return bool(found and found["hooks"] and found["hooks_ready"])
+    status = shown(gateway)
+    return bool(status and status["hooks"] and status["hooks_ready"])
 
 
 def shown(gateway: Gateway) -> Any:
@@ -140,10 +142,10 @@ def shown(gateway: Gateway) -> Any:
 
 
 def running(gateway: Gateway) -> set[str]:
-    return {one["name"] for one in (shown(gateway) or {"services": ()})["services"] if one["runs"]}
+    return {service["name"] for service in (shown(gateway) or {"services": ()})["services"] if service["runs"]}
 
 
-def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) -> None:
+def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
     lab = pair.lab
     for _ in range(5):  # on a busy machine something may take longer than it is waited for
         former = wait_for_roles(lab)
@@ -153,8 +155,10 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         former.call("failover")
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
-        found = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
-        if not any(event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in found):
+        events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
+        if not any(
+            event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
+        ):
             break
     else:
         pytest.fail("The addresses never waited long enough")
@@ -164,7 +168,9 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         pair.wait_for(former.name, what, since)
     term = other.call("status")["node"]["term"]
     last = f"python:after_active:active:{term}:0"
-    assert within(15, lambda: [one.what for one in pair.notes(since)].count(last) == 2), "one crashes, not the next one"
+    assert within(15, lambda: [note.what for note in pair.notes(since)].count(last) == 2), (
+        "one crashes, not the next one"
+    )
     notes = pair.notes(since)
 
     def at(gateway: Gateway, what: str, address: bool) -> int:
@@ -194,7 +200,7 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
 
 
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
-def test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_other_one_starts_them(
+def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     pair: Pair, number: signal.Signals
 ) -> None:
     lab = pair.lab
@@ -207,11 +213,11 @@ def test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_oth
             pair.wait_for(other.name, what, since)
         notes = pair.notes(since)
         for name in ("radius", "dhcp"):
-            assert not [one for one in notes if one.what == f"{name}-up-twice"], notes
+            assert not [note for note in notes if note.what == f"{name}-up-twice"], notes
             assert notes.index(Noted(former.name, f"{name}-down", True)) < notes.index(
-                next(one for one in notes if (one.gateway, one.what) == (other.name, f"{name}-up-alone"))
+                next(note for note in notes if (note.gateway, note.what) == (other.name, f"{name}-up-alone"))
             )
-        leases = [one.gateway for one in notes if one.what.startswith("leases")]
+        leases = [note.gateway for note in notes if note.what.startswith("leases")]
         assert set(leases[:-1]) == {former.name} and leases[-1] == other.name, notes
     finally:
         if number is signal.SIGSTOP:
@@ -233,7 +239,7 @@ def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(p
     assert within(20, lambda: active.call("status")["readiness"]["ready"])
 
 
-def test_a_services_process_that_is_killed_takes_its_daemons_along_and_is_started_again(pair: Pair) -> None:
+def test_a_killed_services_worker_ends_its_daemons_and_is_restarted(pair: Pair) -> None:
     lab = pair.lab
     active = wait_for_roles(lab)
     since = pair.mark()
