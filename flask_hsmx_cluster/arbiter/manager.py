@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 
 from ..agent.manager import START_TIMEOUT_S, WorkerManager
 from ..agent.scheduler import Periodic
-from ..agent.workers import WorkerProcess
 from ..alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
@@ -17,6 +16,7 @@ from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from . import api
 from .config import ArbiterConfig
+from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
@@ -27,7 +27,7 @@ REMEDY = Sentence(
 )
 
 
-class ArbiterManager(WorkerManager[WorkerProcess]):
+class ArbiterManager(WorkerManager[ArbiterProcess]):
     """Runs the worker, which also probes the arbiter while no decision needs it."""
 
     NOT_READY = logging.INFO, "The arbiter is not available yet"
@@ -39,7 +39,7 @@ class ArbiterManager(WorkerManager[WorkerProcess]):
         started: Callable[[], None] = lambda: None,
         is_member: Callable[[], bool] = lambda: True,
     ) -> None:
-        assert client.link is not None
+        assert isinstance(client.link, ArbiterProcess)
         super().__init__(client.link, started)
         self._stated = stated
         self._client = client

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest
+from ..sentence import Sentence
 from ..values import max_length
 
 
@@ -86,3 +88,6 @@ class AllowDeletions(
     """Approve pending file deletions."""
 
     tree: Annotated[str, max_length(32)]
+
+
+FILES_TOPIC = Topic("files", Sentence("Check the files"), view="files", alarms=("files",))

@@ -616,8 +616,14 @@ class FilesNotDeclared:
     """Refuses the operator's requests on a gateway that has no files to synchronise."""
 
     @handles(api.SyncFiles)
+    def sync_files(self) -> NoReturn:
+        self._refuse()
+
     @handles(api.AllowDeletions)
-    def refuse(self) -> NoReturn:
+    def allow_deletions(self) -> NoReturn:
+        self._refuse()
+
+    def _refuse(self) -> NoReturn:
         raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
+from ..core.health.topics import Topic
 from ..core.rpc.request import Arguments, ControlRequest
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..values import max_length, named
 from .rules import MOST_PEERS, RuleJson, ServiceJson
 
@@ -40,3 +42,6 @@ class GetFirewall(
     """The firewall rules for the other gateway."""
 
     peers: PeerAddresses | None = None
+
+
+FIREWALL_TOPIC = Topic("firewall", Sentence("Check the firewall rules"), view="firewall", alarms=("firewall",))

@@ -10,8 +10,10 @@ from typing import Any
 
 from ..core.web.state import state
 from ..errors import ConfigError
+from ..values import read
+from .api import FirewallReport, GetFirewall
 from .check import check, stated
-from .rules import Peer, Service, Use
+from .rules import Peer, Service
 
 log = logging.getLogger(__name__)
 #: Returns the rules of the host's own firewall.
@@ -25,13 +27,13 @@ class HostFirewall:
     rule_functions: Sequence[FirewallRules]
 
 
-def firewall_report(peers: Sequence[str] = ()) -> dict[str, Any]:
+def firewall_report(peers: Sequence[str] = ()) -> FirewallReport:
     """Return the agent's firewall report, with the findings about the host's own rules first.
 
     :raises ConfigError: the host's function fails, or returns an invalid rule.
     """
-    report = state().call("firewall", peers=list(peers))
-    services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
+    report = state().send(GetFirewall(peers=list(peers)))
+    services = [read(Service, service) for service in report["services"]]
     sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
     findings = [
         finding.as_dict()
@@ -41,7 +43,7 @@ def firewall_report(peers: Sequence[str] = ()) -> dict[str, Any]:
     return {**report, "findings": [*findings, *report["findings"]]}
 
 
-def _host_rules(function: FirewallRules) -> list[Any]:
+def _host_rules(function: FirewallRules) -> list[object]:
     try:
         return list(function())
     except Exception as error:

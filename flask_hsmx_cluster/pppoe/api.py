@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest
+from ..sentence import Sentence
 from ..values import max_length
 
 
@@ -42,3 +44,6 @@ class SetConnection(
 
     name: Annotated[str, max_length(32)]
     connect: bool
+
+
+PPPOE_TOPIC = Topic("pppoe", Sentence("Check the PPPoE connections"), view="pppoe", alarms=("pppoe",))

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import NotRequired, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..sentence import Sentence
 
 
 class ServiceStatus(TypedDict):
@@ -111,3 +113,12 @@ class ServicesStatus(TypedDict):
 
 #: None where nothing follows the role, nor could.
 STATUS = Section[ServicesStatus | None]("services")
+
+
+SERVICES_TOPIC = Topic(
+    "services",
+    Sentence("Check the services"),
+    view="index",
+    query={"_anchor": "hsmx-services"},
+    alarms=("services", "service", "hook", "hooks", "check", "guests", "standby", "conntrack"),
+)

@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
-from flask_hsmx_cluster.agent.workers import ArbiterProcess
 from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
+from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.decision import events
@@ -453,7 +453,7 @@ def hand(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, Arbi
     side = ArbiterManager(stated(authority, server.port, required=True), hand)
     side.set_up(20)
     yield hand, side, model, server
-    side.stop()
+    hand.link.stop()
 
 
 def hear(hand: ArbiterClient, count: int = 1) -> list[events.Event]:
@@ -489,14 +489,20 @@ def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
 def test_it_is_seen_whether_it_answers(hand: Any) -> None:
     arbiter, side, _model, server = hand
     assert within(20, lambda: arbiter.receive() == [] and arbiter.answers)
-    assert side.status(None) == {**side.status(None), "required": True, "answers": True, "text": "", "word": None}
+    assert side.status({"arbiter": None}) == {
+        **side.status({"arbiter": None}),
+        "required": True,
+        "answers": True,
+        "text": "",
+        "word": None,
+    }
     assert list(side.preflight()) == list(side.alarm_status()) == []
     server.answer = answers(ok([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = hear(arbiter)
     assert answer.word is ArbiterReply.SILENT
     assert within(20, lambda: arbiter.receive() == [] and not arbiter.answers)
-    assert "not from etcd" in side.status("silent")["text"]
+    assert "not from etcd" in side.status({"arbiter": "silent"})["text"]
     (finding,) = side.preflight()
     assert not finding.blocking
     assert list(side.alarm_status()) == []  # not at once
@@ -512,8 +518,8 @@ def test_to_leave_says_nothing_of_whether_it_answers(authority: Authority) -> No
     line: Any = SimpleNamespace(write=told.append)
     process = ArbiterWorker(line, line)
     process._etcd = Etcd(stated(authority, 1))
-    process._carry_out({"verb": "look"})
-    process._carry_out({"verb": "leave"})
+    process._try(process._probe)
+    process.release_grant()
     assert [one["answers"] for one in told] == [False]
 
 
@@ -538,7 +544,7 @@ def test_certificates_of_no_use_are_told_at_once(authority: Authority, tmp_path:
         (finding,) = side.preflight()
         assert "HSMX_CLUSTER_ARBITER_CA" in finding.remedy
     finally:
-        side.stop()
+        hand.link.stop()
 
 
 ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}

@@ -16,10 +16,11 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.files import config, dry_run, peer_replies, rsync, ssh
+from flask_hsmx_cluster.files import config, dry_run, rsync, ssh
 from flask_hsmx_cluster.files.config import Files, Tree, is_inside, reportable_paths, way
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
+from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
 from flask_hsmx_cluster.files.state_files import MAX_ASIDES, PeerKeys, StateFiles
 from flask_hsmx_cluster.files.status import Seen, tree_state
 
@@ -129,7 +130,7 @@ def test_hostile_paths() -> None:
 
 def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
     good = {"key": f"{KEY} somebody", "host_key": "", "secret": "ab" * 24}
-    assert peer_replies.facts(good) == {**good, "key": KEY}
+    assert ExchangeCredentials.from_json({"facts": good}).facts == {**good, "key": KEY}
     for bad in (
         {**good, "key": "restrict ssh-ed25519 AAAA"},
         {**good, "key": f"{KEY}\nssh-rsa AAAA"},
@@ -140,16 +141,18 @@ def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
         [],
     ):
         with pytest.raises(RequestRefused):
-            peer_replies.facts(bad)
+            ExchangeCredentials.from_json({"facts": bad})
     changed = {"incarnation": "x", "revision": 3, "trees": {"portal": ["a", "../b"], "other": ["a"]}}
-    assert peer_replies.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "outside: the whole tree"
-    for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, None):
+    assert PullChanges.from_json(changed) == PullChanges(
+        incarnation="x", revision=3, trees={"portal": None, "other": ["a"]}
+    ), "outside: the whole tree"
+    for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, {}):
         with pytest.raises(RequestRefused):
-            peer_replies.changes(worse)
-    assert peer_replies.trees({"a": "ab" * 32, "b": ""}) == {"a": "ab" * 32, "b": ""}
+            PullChanges.from_json(worse)
+    assert ExchangeDigests.from_json({"trees": {"a": "ab" * 32, "b": ""}}).trees == {"a": "ab" * 32, "b": ""}
     for digests in ({"a": "xyz"}, {"a": None}, [], None):
         with pytest.raises(RequestRefused):
-            peer_replies.trees(digests)
+            ExchangeDigests.from_json({"trees": digests})
 
 
 def test_who_may_log_in_and_what_for() -> None:
@@ -398,13 +401,13 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     asks = {"asks": 7, "of": 9, "examples": ("x",), "error": "", "remedy": "", "aside": "", "at": 0}
     seen.shown["results"] = {"a": asks}
     assert state() == "asks"
-    seen.questions = peer_replies.questions({"a": 7})
+    seen.questions = ExchangeDigests.from_json({"trees": {}, "questions": {"a": 7}}).questions
     active = tree_state("a", "/srv/a", "active", seen, 10.0)
     assert (active["state"], active["asks"], active["examples"]) == ("asks_there", 7, [])
-    seen.questions = peer_replies.questions(None)
+    seen.questions = ExchangeDigests.from_json({"trees": {}}).questions
     assert tree_state("a", "/srv/a", "active", seen, 10.0)["state"] == "behind"
     for wrong in ({"a": "7"}, {"a": 0}, {1: 1}, [1]):
         with pytest.raises(RequestRefused):
-            peer_replies.questions(wrong)
+            ExchangeDigests.from_json({"trees": {}, "questions": wrong})
     seen.there = {"b": "d"}
     assert state() == "undeclared"

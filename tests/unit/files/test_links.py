@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files import manager, peer_replies
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.status import Seen
@@ -36,8 +35,8 @@ class Gateway:
         return json.loads(json.dumps({"trees": {"portal": asdict(tracker.summary)}}))
 
     def alarms(self, passive: Gateway) -> str:
-        told = manager._state(passive.report())
-        seen = Seen(self.report(), told["trees"], peer_replies.details(told["details"]))
+        report = passive.report()
+        seen = Seen(self.report(), manager._digests_of(report), manager._details_of(report))
         return " ".join(alarm.text for alarm in tree_alarms(self.tree, "active", seen))
 
 

@@ -15,7 +15,8 @@ from flask_hsmx_cluster.files import participant, worker
 from flask_hsmx_cluster.files.config import STEPS_SOCKET, Files, Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.worker import FilesWorker
-from flask_hsmx_cluster.services.participant import Transition
+from flask_hsmx_cluster.files.worker_api import Configure, GetReport, PeerKeys
+from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.worker import AgentSocket
 from tests.waiting import within
 
@@ -38,13 +39,15 @@ def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Pa
     nobody = cast(AgentSocket, Nobody())
     process = FilesWorker(nobody, nobody)
     here = Future[int]()
-    process._configure(
-        Files((Tree("portal", str(root)),)).to_json(),
-        str(state),
-        "passive",
-        "ssh",
-        [],
-        {"key": "", "host_key": "", "secret": "", "addresses": []},
+    process.configure(
+        Configure(
+            files=Files((Tree("portal", str(root)),)).to_json(),
+            state_dir=str(state),
+            role="passive",
+            way="ssh",
+            own=[],
+            peer=PeerKeys(),
+        )
     )
     threading.Thread(target=lambda: here.set_result(process._files_here("portal")), daemon=True).start()
     assert here.result(timeout=30) == 3
@@ -62,25 +65,27 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     nobody = cast(AgentSocket, Nobody())
     process = FilesWorker(nobody, nobody)
     files = participant.DeclaredFiles(Transition(at=float("inf")))
-    process._configure(
-        Files((Tree("leases", str(root)),)).to_json(),
-        str(state),
-        "active",
-        "ssh",
-        [],
-        {"key": "", "host_key": "", "secret": "", "addresses": []},
+    process.configure(
+        Configure(
+            files=Files((Tree("leases", str(root)),)).to_json(),
+            state_dir=str(state),
+            role="active",
+            way="ssh",
+            own=[],
+            peer=PeerKeys(),
+        )
     )
     files.configure({"socket": str(state / STEPS_SOCKET)})
     tracker = process._trackers["leases"]
     hand_over = threading.Thread(target=files.before_passive, daemon=True)
     assert tracker.known.wait(60)
-    process._look({"leases": tracker.summary.digest})
+    process.get_report(GetReport(there={"leases": tracker.summary.digest}))
     (root / "leases").write_text("last")
     hand_over.start()
     assert within(5, lambda: tracker.summary.size == 4)
     hand_over.join(0.1)
     assert hand_over.is_alive()
-    process._look({"leases": tracker.summary.digest})
+    process.get_report(GetReport(there={"leases": tracker.summary.digest}))
     assert within(5, lambda: not hand_over.is_alive())
     tracker.end()
 

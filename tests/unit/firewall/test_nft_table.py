@@ -11,12 +11,15 @@ import pytest
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.firewall.manager import FirewallManager
 from flask_hsmx_cluster.firewall.nft_table import NftTable
+from flask_hsmx_cluster.firewall.peer_api import ProbePorts
 from flask_hsmx_cluster.firewall.rules import TABLE, services
 from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.linux.nftables import ToolFailed
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.preflight import checks, ports
+from flask_hsmx_cluster.settings.api import ReportPorts
 from tests.unit.gateways import World, port
 
 SERVICES = services(["5.2.03"])
@@ -108,8 +111,10 @@ def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kern
 def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
     table: NftTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    table.expect(["10.7.0.2", "fe80::1%lan0", "no address", 7, None, {}])
-    table.expect({"not": "a list"})
+    table.expect(["10.7.0.2", "fe80::1%lan0", "no address"])
+    for malformed in ([7], [None], [{}], {"not": "a list"}):
+        with pytest.raises(RequestRefused):
+            ReportPorts.from_json({"expect": malformed})
     table.keep(SERVICES, [PEER])
     assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body
     assert "fe80" not in kernel.body
@@ -133,10 +138,10 @@ def kernels(world: World) -> dict[str, Kernel]:
     """Let both gateways keep a table, and form the cluster anew."""
     found = {}
     for name, gateway in world.gateways.items():
-        cluster = gateway.agent.cluster
+        firewall = gateway.agent.get(FirewallManager)
         found[name] = Kernel()
-        cluster.table = NftTable(True, gateway.store.record, found[name])
-        cluster.keep_table()
+        firewall.table = NftTable(True, gateway.store.record, found[name])
+        firewall.keep_table()
     return found
 
 
@@ -145,7 +150,7 @@ def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, 
     assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
     assert kernels["B"].body == ""
-    world.a.agent.cluster.keep_table()
+    world.a.agent.get(FirewallManager).keep_table()
     assert kernels["A"].body == ""
 
 
@@ -249,14 +254,14 @@ def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
     ],
 )
 def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
-    with pytest.raises(ValueError):
-        ports.services_from(told)
+    with pytest.raises(RequestRefused):
+        ProbePorts.from_json({"services": told})
 
 
 def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    rpc = heard.b.agent.rpc
+    firewall = heard.b.agent.get(FirewallManager)
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
-        rpc.handle("try_ports", lambda *_, answer=answer: answer)  # type: ignore[misc]
+        monkeypatch.setattr(firewall, "probe_ports", lambda _request, answer=answer: answer)
         assert any("its answer cannot be read" in text for text in texts(heard))
 
 

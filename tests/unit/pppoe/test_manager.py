@@ -7,10 +7,14 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.pppoe import manager
+from flask_hsmx_cluster.pppoe.api import SetConnection
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
+from flask_hsmx_cluster.values import write
+from tests.unit.services.peer_requests import receive
 
 MAC = "02:00:00:00:00:0a"
 OTHER = "02:aa:bb:cc:dd:ee"
@@ -18,26 +22,31 @@ SESSION = {"name": "fibre", "session": 7, "concentrator_mac": OTHER, "mac": MAC}
 
 
 class Surroundings:
-    """Cluster, exchange and services in one, as far as they are used."""
+    """Stands in for the cluster, the store, the peer and the services manager."""
 
     def __init__(self) -> None:
         self.rows: list[dict[str, Any]] = []
         self.events: list[tuple[str, str, str]] = []
         self.asked: list[tuple[str, dict[str, Any]]] = []
         self.wishes: list[dict[str, Any]] = []
-        self.handlers: dict[str, Any] = {}
-        self.peer_sessions: list[dict[str, Any]] = []
         self.active = True
         self.absent = False
         self.roles_asked = 0
-        self.store = self
         self.config = SimpleNamespace(pppd="sh")
         self.connections: list[SimpleNamespace] = []
         self.reply: dict[str, Any] | Exception = {}
         self.workers_sessions: list[dict[str, Any]] = []
 
-    def revision_state(self) -> SimpleNamespace:
-        return SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(pppoe=self.connections)))
+        self.manager = PPPoEManager(self, self.config, self, self, self)  # type: ignore[arg-type]
+
+    @property
+    def peer_sessions(self) -> Any:
+        return write(self.manager._peer_sessions)
+
+    def settings(self) -> SimpleNamespace:
+        return SimpleNamespace(pppoe=self.connections)
+
+    require_settings = settings
 
     def set_up(self) -> None:
         self.workers_sessions = self.peer_sessions
@@ -49,27 +58,21 @@ class Surroundings:
         self.roles_asked += 1  # the heartbeat loop is woken up for it
         return "active" if self.active else "passive"
 
-    def require_revision_state(self) -> None: ...
+    def peer(self) -> object:
+        return object()
 
-    def has_peer(self, _revision_state: object) -> bool:
-        return True
-
-    def handle(self, verb: str, handler: Any) -> None:
-        self.handlers[verb] = handler
-
-    def ask(self, verb: str, timeout_s: float = 5.0, **arguments: Any) -> dict[str, Any]:
-        self.asked.append((verb, arguments))
+    def send(self, request: Any) -> Any:
+        if request.wire_name == "command":
+            return self.wishes.append(request.to_json())
+        self.asked.append((request.wire_name, request.to_json()))
         if self.absent:
             raise PeerUnavailable("It does not answer.")
         if isinstance(self.reply, Exception):
             raise self.reply
-        return self.reply
+        return request.read_reply(self.reply)
 
-    def shown(self, _participant: str) -> dict[str, Any]:
+    def report_of(self, _key: object) -> dict[str, Any]:
         return {"connections": self.rows, "others": self.workers_sessions}
-
-    def command(self, participant: str, **wish: Any) -> None:
-        self.wishes.append({"participant": participant, **wish})
 
 
 @pytest.fixture
@@ -79,7 +82,7 @@ def around() -> Surroundings:
 
 @pytest.fixture
 def side(around: Surroundings) -> PPPoEManager:
-    return PPPoEManager(around, around, around)  # type: ignore[arg-type]
+    return around.manager
 
 
 def row(state: str, fault: str = "") -> dict[str, Any]:
@@ -130,9 +133,9 @@ def test_an_absent_one_is_not_asked_all_the_time_and_a_passive_tells_nothing(
 
 
 def test_what_the_other_gateway_tells_is_kept(side: PPPoEManager, around: Surroundings) -> None:
-    around.handlers["pppoe_sessions"]("b", {"sessions": [SESSION]})
+    receive(side, "pppoe_sessions", {"sessions": [SESSION]})
     assert around.peer_sessions == [SESSION]
-    around.handlers["pppoe_sessions"]("b", {"sessions": []})
+    receive(side, "pppoe_sessions", {"sessions": []})
     assert around.peer_sessions == []
 
 
@@ -155,18 +158,19 @@ def test_what_the_other_gateway_tells_is_kept(side: PPPoEManager, around: Surrou
 )
 def test_what_is_no_session_is_refused(side: PPPoEManager, around: Surroundings, told: Any) -> None:
     with pytest.raises(RequestRefused):
-        around.handlers["pppoe_sessions"]("b", {"sessions": told})
+        receive(side, "pppoe_sessions", {"sessions": told})
     assert around.peer_sessions == []
 
 
 def test_a_wish_goes_to_where_the_role_is(side: PPPoEManager, around: Surroundings) -> None:
-    assert side.command("fibre", True) == {"name": "fibre", "connect": True}
+    assert side.set_connection(SetConnection(name="fibre", connect=True)) == {"name": "fibre", "connect": True}
     assert around.wishes == [{"participant": "pppoe", "name": "fibre", "connect": True}]
     around.active = False
-    side.command("fibre", False)
+    around.reply = {"name": "fibre", "connect": False}
+    side.set_connection(SetConnection(name="fibre", connect=False))
     assert around.asked[-1] == ("pppoe", {"name": "fibre", "connect": False})
     with pytest.raises(RequestRefused):  # both think that the other one is active
-        around.handlers["pppoe"]("b", {"name": "fibre", "connect": True})
+        receive(side, "pppoe", {"name": "fibre", "connect": True})
 
 
 @pytest.fixture
@@ -192,14 +196,14 @@ def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager,
 
 
 def test_a_rebooted_peer_does_not_erase_its_old_sessions(passive: PPPoEManager, around: Surroundings) -> None:
-    around.peer_sessions = [SESSION]
+    receive(passive, "pppoe_sessions", {"sessions": [SESSION]})
     around.reply = {"active": False, "sessions": []}
     passive.look()
     assert around.workers_sessions == [SESSION]
 
 
 def test_an_older_peer_leaves_the_gateway_ready(passive: PPPoEManager, around: Surroundings) -> None:
-    around.reply = RequestRefused(NOT_UNDERSTOOD)
+    around.reply = UnknownRequest(NOT_UNDERSTOOD)
     passive.look()
     assert [proof.holds for proof in passive.proofs()] == [True]
 

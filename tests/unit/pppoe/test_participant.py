@@ -12,7 +12,8 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.pppoe import participant, pppd
 from flask_hsmx_cluster.pppoe.participant import PPPoE
-from flask_hsmx_cluster.services.participant import Transition
+from flask_hsmx_cluster.services.interface import Transition
+from flask_hsmx_cluster.worker import WorkerDispatcher
 from tests.waiting import within
 
 UP = """echo "PPP session is 7"
@@ -81,6 +82,11 @@ def become_active(one: PPPoE) -> None:
     one.after_active()
 
 
+def set_connection(one: PPPoE, name: str, connect: bool) -> None:
+    dispatcher = WorkerDispatcher(one)
+    dispatcher.dispatch(dispatcher.read("command", {"participant": "pppoe", "name": name, "connect": connect}))
+
+
 def is_up(one: PPPoE) -> bool:
     return shown(one)["state"] == "up"
 
@@ -111,8 +117,8 @@ def test_the_other_gateway_is_given_time_to_end_its_session(make: Make, tmp_path
     assert shown(one)["state"] == "waiting"
     assert "Waiting" in shown(one)["text"]
     with pytest.raises(RequestRefused):  # an operator has patience, too
-        one.command(name="nobody", connect=True)
-    one.command(name="fibre", connect=True)
+        set_connection(one, "nobody", connect=True)
+    set_connection(one, "fibre", connect=True)
     assert shown(one)["state"] == "waiting"
     assert not dialled(tmp_path)
 
@@ -167,14 +173,14 @@ def test_a_lost_session_is_dialled_again(make: Make, tmp_path: Path, monkeypatch
 def test_an_operator_disconnects_it_until_the_role_moves(make: Make) -> None:
     one = make(UP + STAYS)
     with pytest.raises(RequestRefused):
-        one.command(name="fibre", connect=True)
+        set_connection(one, "fibre", connect=True)
     become_active(one)
     until(lambda: is_up(one))
-    one.command(name="fibre", connect=False)
+    set_connection(one, "fibre", connect=False)
     until(lambda: shown(one)["state"] == "held")
-    one.command(name="fibre", connect=True)
+    set_connection(one, "fibre", connect=True)
     until(lambda: is_up(one))
-    one.command(name="fibre", connect=False)
+    set_connection(one, "fibre", connect=False)
     one.before_passive()
     become_active(one)
     until(lambda: is_up(one))

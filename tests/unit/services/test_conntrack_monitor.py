@@ -10,6 +10,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
 from flask_hsmx_cluster.services.text import traffic
+from tests.unit.services.peer_requests import deliver
 
 DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
 
@@ -26,21 +27,18 @@ class Pair:
         self.sides = {"a": self._side("a", "b"), "b": self._side("b", "a")}
 
     def _side(self, name: str, peer: str) -> conntrack_monitor.ConntrackMonitor:
-        def ask(_verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
+        def send(request: Any) -> Any:
             self.requests += 1
             if peer not in self.sides:
                 raise RequestRefused("The other gateway does not understand the request.")
-            return self.sides[peer]._on_report(name, arguments)
+            return deliver(self.sides[peer], request)
 
-        cluster: Any = SimpleNamespace(
-            config=SimpleNamespace(node_name=name),
-            role=lambda: "active" if name == "a" else "passive",
-            revision_state=object,
-            heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
-            store=SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text)),
-        )
-        rpc: Any = SimpleNamespace(handle=lambda *_: None, ask=ask)
-        return conntrack_monitor.ConntrackMonitor(cluster, rpc, lambda _participant: self.shown[name])
+        cluster: Any = SimpleNamespace(role=lambda: "active" if name == "a" else "passive", settings=object)
+        config: Any = SimpleNamespace(node_name=name, services="", state_dir="/nonexistent")
+        store: Any = SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text))
+        heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths})
+        rpc: Any = SimpleNamespace(send=send)
+        return conntrack_monitor.ConntrackMonitor(cluster, config, store, heartbeat, rpc, lambda: self.shown[name])
 
     def after(self, seconds: int) -> list[str]:
         """Let time pass; return the alarms of both."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +14,8 @@ from flask_hsmx_cluster.services import guest_checks, guest_monitor
 from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, guest_check_from, service_from
 from flask_hsmx_cluster.services.guest_checks import NotServed
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
+from flask_hsmx_cluster.services.worker_api import GuestCheckTarget
+from tests.unit.services.peer_requests import deliver
 
 CHECKS = (
     GuestCheck("portal", "lan0", name="portal", runs_on="both"),
@@ -25,15 +26,14 @@ CHECKS = (
 
 
 class Gateway:
-    """The real judgement, on findings that the test makes up. It is its own cluster, fast half and exchange."""
+    """A real monitor with made-up results. It also stands in for the heartbeat loop and the requests to the peer."""
 
     def __init__(self, pair: Pair) -> None:
         self.pair = pair
-        self.heartbeat = self
-        self.config = SimpleNamespace(services=ServicesConfig(guest_checks=pair.checks).to_json())
+        self.is_outdated = False
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # to those who come through the wire
-        self.watch = guest_monitor.GuestMonitor(self, self, self.rows)  # type: ignore[arg-type]
+        self.watch = guest_monitor.GuestMonitor(ServicesConfig(guest_checks=pair.checks), self, self, self.rows)  # type: ignore[arg-type]
 
     def rows(self) -> list[dict[str, Any]]:
         def finding(name: str, bad: set[str]) -> dict[str, Any]:
@@ -48,6 +48,8 @@ class Gateway:
         return [
             {
                 "name": one.name,
+                "port": one.port,
+                "address": "192.0.2.100",
                 "active": self is active,
                 "served": finding(one.name, missed),
                 "standby": finding(one.name, self.broken & {"portal", "dns"}),
@@ -55,11 +57,10 @@ class Gateway:
             for one in CHECKS
         ]
 
-    def handle(self, _verb: str, handler: Any) -> None:
-        self.answer = handler
-
-    def ask(self, _verb: str, timeout_s: float, **told: Any) -> Any:
-        return self.pair.passive.answer("", told)
+    def send(self, request: Any) -> Any:
+        if self.pair.passive.is_outdated:
+            raise RequestRefused("The other gateway does not understand the request.")
+        return deliver(self.pair.passive.watch, request)
 
     def snapshot(self) -> dict[str, Any]:
         return {"peer": {"role": "passive"}}
@@ -144,7 +145,9 @@ def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.
 
     monkeypatch.setattr(guest_checks, "dhcp", dhcp)
     monkeypatch.setattr(guest_checks._Asker, "_repeat", lambda *_: None)
-    asker = guest_checks._Asker(True, {}, set(), {"kind": "dhcp", "port": "lan0"}, "10.20.0.1", "lan0", "10.0.0.100")
+    asker = guest_checks._Asker(
+        True, {}, set(), GuestCheckTarget(GuestCheck("dhcp", "lan0"), "10.20.0.1", "lan0", "10.0.0.100")
+    )
     states = []
     for routers in (["10.0.0.100"], [], ["10.20.0.1"], ["10.0.0.100"]):  # noqa: B007
         states.append(asker._as_guest().state)
@@ -229,10 +232,7 @@ def test_a_gateway_gets_another_try(trying: Pair, check: str, after_s: int) -> N
 
 
 def test_an_older_partner_is_no_alarm_and_is_not_given_the_role(pair: Pair) -> None:
-    def older(*_: object) -> None:
-        raise RequestRefused("The other gateway does not understand the request.")
-
-    pair.passive.answer = older
+    pair.passive.is_outdated = True
     assert pair.moves_after(60) == 0
     assert not list(pair.active.watch.alarms())
     pair.active.broken = {"dhcp"}

@@ -25,9 +25,9 @@ from flask_hsmx_cluster.services import conntrack, hooks, managed_services, subp
 from flask_hsmx_cluster.services.config import service_from
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
+from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.orchestrator import Orchestrator
-from flask_hsmx_cluster.services.participant import Transition
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.services.worker import ServicesWorker
 from tests.unit.services.test_order import Noting
@@ -161,7 +161,7 @@ def test_what_fails_in_ever_other_words_floods_no_events() -> None:
             if message.get("participant") == "x":
                 self.told.append(message)
 
-    process = ServicesWorker(Prompt(), Prompt())  # type: ignore[arg-type]
+    process = ServicesWorker(Prompt(), Prompt(), [], Transition())  # type: ignore[arg-type]
     for at in range(100):
         process._failed("x", "tick", ClusterError(f"It failed at {at}."))
     assert [one["error"]["message"] for one in Prompt.told] == ["It failed at 0."]

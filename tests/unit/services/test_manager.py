@@ -33,19 +33,26 @@ class Link:
     def stop(self) -> None:
         self.runs = False
 
-    def ask(self, verb: str, timeout_s: float, **_arguments: Any) -> dict[str, Any]:
-        self.asked.append(verb)
+    def send(self, request: Any, timeout_s: float | None = None) -> dict[str, Any]:
+        self.asked.append(request.wire_name)
         if self.hangs:
             raise WorkerDown(f"It did not answer within {timeout_s} s.")
-        return {"stage": "after_passive", "participants": {"conntrack": {"state": "running"}}} if verb == "look" else {}
+        report = {"stage": "after_passive", "participants": {"conntrack": {"state": "running"}}}
+        return report if request.wire_name == "look" else {}
 
 
 def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
-    cluster = world.a.agent.cluster
+    gateway = world.a
     link = Link()
-    cluster.config = replace(cluster.config, **config)
     client = ServicesClient(None, lambda *_: None)
-    return ServicesManager(cluster, world.a.agent.rpc, link, client), link  # type: ignore[arg-type]
+    parts = (
+        gateway.agent.cluster,
+        replace(gateway.config, **config),
+        gateway.store,
+        gateway.heartbeat,
+        gateway.agent.rpc,
+    )
+    return ServicesManager(*parts, link, client), link  # type: ignore[arg-type]
 
 
 def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -> None:
@@ -62,7 +69,7 @@ def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -
 
 def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
     side, _link = side_of(world, conntrack="no-such-conntrackd")
-    Path(side._cluster.config.state_dir, "conntrackd").mkdir()  # it has run here
+    Path(world.a.config.state_dir, "conntrackd").mkdir()  # it has run here
     side.set_up(tell_loop=False)
     (alarm,) = side.alarm_status()
     assert alarm["key"] == "conntrack"
@@ -93,7 +100,7 @@ def test_the_process_runs_as_long_as_there_is_something_to_do(world: World) -> N
     assert status["conntrack"] == {"state": "running"}
     side.set_up(tell_loop=False)
     assert link.runs and link.asked == ["configure", "look"], "set up once"
-    side._cluster.config = replace(side._cluster.config, conntrack="")
+    side._planner._config = replace(world.a.config, conntrack="")
     side.set_up(tell_loop=False)
     assert not link.runs and side.status() is None and link.asked[2:] == ["configure"], "nothing is left behind"
 
@@ -102,7 +109,7 @@ def test_a_process_that_hangs_keeps_the_agent_from_starting_for_a_moment_only(wo
     """Addresses that are leased still end otherwise before the agent adopts them."""
     side, link = side_of(world, conntrack="true")
     link.hangs = True
-    side.begin()
+    side.start()
     status = side.status()
     assert status is not None
     assert "within 1.0 s" in status["problem"]

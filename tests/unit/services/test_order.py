@@ -4,29 +4,24 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
-import pytest
-
+from flask_hsmx_cluster import features
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.pppoe.participant import RELEASE_S
+from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
 from flask_hsmx_cluster.services.managed_services import END_S
 from flask_hsmx_cluster.services.orchestrator import MAX_ALONE_S, Orchestrator
-from flask_hsmx_cluster.services.participant import Stage
 from tests.waiting import within
 
 
-class Recorder:
+class Recorder(Participant):
     """A participant that notes its steps where all do."""
 
     def __init__(self, name: str, steps: list[str]) -> None:
         self.name = name
         self.steps = steps
-
-    def configure(self, setup: Mapping[str, Any]) -> None: ...
-    def stop_now(self) -> None: ...
-    def tick(self, now_s: float) -> None: ...
 
     def before_active(self) -> None:
         self.steps.append(f"{self.name} before active")
@@ -40,15 +35,9 @@ class Recorder:
     def after_passive(self) -> None:
         self.steps.append(f"{self.name} passive")
 
-    def status(self) -> dict[str, Any]:
-        return {}
-
 
 class Only(Recorder):
     exclusive = True
-
-    def command(self, **wish: Any) -> None:
-        self.steps.append(str(wish))
 
 
 def test_what_must_not_be_there_twice_begins_in_its_order_and_ends_first() -> None:
@@ -66,14 +55,12 @@ def test_what_must_not_be_there_twice_begins_in_its_order_and_ends_first() -> No
     assert steps == ["line before passive", "dhcp before passive"]
 
 
-def test_an_operators_wish_reaches_the_participant_that_takes_wishes() -> None:
-    steps: list[str] = []
-    conductor = Orchestrator([Only("line", steps), Recorder("dhcp", steps)], lambda *_: None, lambda *_: None)
-    conductor.command("line", name="x")
-    assert str({"name": "x"}) in steps
-    for name in ("dhcp", "nobody"):
-        with pytest.raises(ClusterError):
-            conductor.command(name, name="x")
+def test_participants_of_all_features_have_a_fixed_order() -> None:
+    modules = features.load("participant")
+    participants = [participant for module in modules for participant in module.create_participants(Transition())]
+    names_by_order = {participant.order: participant.name for participant in participants}
+    expected = ["pppoe", "conntrack", "passive_internet", "files", "services", "hooks", "checks", "guest_checks"]
+    assert [name for _order, name in sorted(names_by_order.items())] == expected
 
 
 def test_a_hand_over_waits_until_the_last_of_it_has_been_killed() -> None:
@@ -83,6 +70,8 @@ def test_a_hand_over_waits_until_the_last_of_it_has_been_killed() -> None:
 
 class Noting:
     """A participant that writes down its steps, and hangs in some until it is stopped."""
+
+    exclusive = False
 
     def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
         self.name = name

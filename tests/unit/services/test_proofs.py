@@ -13,8 +13,8 @@ from flask_hsmx_cluster.services import startable
 from flask_hsmx_cluster.services.config import Service, ServicesConfig
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import Hooks, Runner
+from flask_hsmx_cluster.services.interface import Participant, Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
-from flask_hsmx_cluster.services.participant import Participant, Transition
 from tests.unit.gateways import World
 from tests.waiting import within
 
@@ -116,7 +116,7 @@ def test_a_stalled_worker_gives_old_evidence_and_an_alarm(world: World, monkeypa
     declared = ServicesConfig(services=(Service("x", run=("/bin/true",)),))
     manager, link = side_of(world, services=declared.to_json(), conntrack="")
     reply: dict[str, Any] = {"stage": "after_passive", "ticked_at": boot_time_s() - 60, "participants": {}}
-    monkeypatch.setattr(link, "ask", lambda *_verb, **_arguments: reply)
+    monkeypatch.setattr(link, "send", lambda *_verb, **_arguments: reply)
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
     manager.set_up(tell_loop=False)
     assert [proof.holds for proof in manager.proofs()] == [False]

@@ -23,8 +23,8 @@ from flask_hsmx_cluster.services import hooks as services_hooks
 from flask_hsmx_cluster.services.config import ServicesConfig, hook_from, service_from
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
+from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
-from flask_hsmx_cluster.services.participant import Transition
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, end_left_behind
 from tests.waiting import within
 

@@ -14,7 +14,7 @@ WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 
 
 def said(**told: Any) -> services_words.ServicesWords:
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **told}
-    found = services_words.describe({"services": services, "cluster": {}})
+    found = services_words.describe({"services": services, "cluster": {}, "alarms": []})
     assert found is not None
     return found
 
@@ -62,7 +62,7 @@ def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
 def test_what_is_switched_off_is_not_spoken_of() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
-    assert services_words.describe({"services": services, "cluster": {}}) is None
+    assert services_words.describe({"services": services, "cluster": {}, "alarms": []}) is None
 
 
 def test_a_service_that_does_not_run_comes_first() -> None:
