@@ -144,7 +144,7 @@ def test_the_agent_does_not_start_from_a_file_that_others_may_write(tmp_path: Pa
 def test_a_cause_has_no_password_and_no_values(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MAIL_PASSWORD", "from-the-environment")
     error = OperationalError("SELECT %s", ("a value",), Exception(f"{URL} and from-the-environment fail\nline 2"))
-    assert host_app.describe(error).cause == (
+    assert host_app.describe_failure(error).cause == (
         "OperationalError: postgresql+psycopg://[redacted]@/hsmx and [redacted] fail"
     )
 
@@ -209,6 +209,7 @@ def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_pa
         "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
         "host_app.APP_TIMEOUT_S = 0.1; flask.cli.main()"
     )
+    command = [sys.executable, "-c", code, "--app", str(tmp_path / "hanging.py"), "cluster", "status", "--json"]
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
     assert json.loads(result.stdout)["node"]["role"] == "active"
     assert "it takes more than" in result.stderr
