@@ -147,7 +147,7 @@ def bash(text: str, programs: Path) -> str:
     return done.stdout
 
 
-def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
+def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None:
     """Its manual put the app and the path of ``flask`` in the unit, and nowhere else."""
     (block,) = UPGRADING.blocks("Upgrading from 0.1")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
@@ -172,7 +172,7 @@ def test_the_profile_has_the_units_directory_and_environment_files(tmp_path: Pat
     assert printed == f"{tmp_path}/the app|postgresql:///app?host=/run&port=1|a b\n"
 
 
-def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
+def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Path) -> None:
     (wait,) = set(re.findall(r"^until .* on \|.*", (DOCS / "upgrading.md").read_text(), re.MULTILINE))
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {wait}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"

@@ -70,7 +70,7 @@ def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version:
 
 
 def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:
-    """A column that it does not know needs a schema of a higher number, and going back gets a chapter of its own."""
+    """A new column needs a higher schema version, and a chapter on downgrading in the manual."""
     before = released(RELEASED[-1])
     tables = {name.partition(".")[0] for name in before if name.startswith("stored ")}
     assert not [name for name in present if name.partition(".")[0] in tables and name not in before]
@@ -78,36 +78,38 @@ def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) ->
 
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
 def test_settings_that_a_release_signed_are_valid_and_stay_as_they_are(release: Path) -> None:
-    """That this version signs them alike, so that the other gateway believes it, is in the test of everything."""
+    """The test of the released interfaces covers that this version signs them alike."""
     signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
     assert len(signed) == len(examples())
-    for told in signed:
-        revision = Revision.from_dict(told)
+    for revision_json in signed:
+        revision = Revision.from_dict(revision_json)
         revision.verify([KEY])
-        assert revision.to_dict() == told
+        assert revision.to_dict() == revision_json
         with pytest.raises(RevisionRefused):
             replace(revision, number=revision.number + 1).verify([KEY])
 
 
 def test_the_signed_settings_have_every_kind_of_value() -> None:
     """A new setting belongs into these examples: its form is as fixed as that of the others once it is released."""
-    seen: dict[str, list[object]] = {}
+    values_by_field: dict[str, list[object]] = {}
     for settings in examples().values():
-        note_values(settings, seen)
-    assert not [name for name, values in seen.items() if all(value in ("", (), None) for value in values)]
-    assert not [name for name, values in seen.items() if isinstance(values[0], bool) and len(set(values)) < 2]
+        collect_values(settings, values_by_field)
+    assert not [name for name, values in values_by_field.items() if all(value in ("", (), None) for value in values)]
+    assert not [
+        name for name, values in values_by_field.items() if isinstance(values[0], bool) and len(set(values)) < 2
+    ]
 
 
-def note_values(value: object, seen: dict[str, list[object]]) -> None:
+def collect_values(value: object, values_by_field: dict[str, list[object]]) -> None:
     """Note each value by its class and field."""
     if dataclasses.is_dataclass(value):
         for field in dataclasses.fields(value):
             inner = getattr(value, field.name)
-            seen.setdefault(f"{type(value).__name__}.{field.name}", []).append(inner)
-            note_values(inner, seen)
+            values_by_field.setdefault(f"{type(value).__name__}.{field.name}", []).append(inner)
+            collect_values(inner, values_by_field)
     elif isinstance(value, Mapping | tuple):
         for inner in value.values() if isinstance(value, Mapping) else value:
-            note_values(inner, seen)
+            collect_values(inner, values_by_field)
 
 
 @pytest.mark.parametrize(

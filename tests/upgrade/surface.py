@@ -81,7 +81,7 @@ Lines = Iterator[tuple[str, object]]
 
 def surface() -> dict[str, str]:
     """Return every fact by its name, such as ``option failover --json``."""
-    found: dict[str, str] = {}
+    entries: dict[str, str] = {}
     for part in (
         _names,
         _programs,
@@ -98,10 +98,10 @@ def surface() -> dict[str, str]:
         _messages,
     ):
         for name, value in part():
-            assert name not in found, name
+            assert name not in entries, name
             plain = isinstance(value, str) and value.isprintable()
-            found[name] = str(value) if plain else json.dumps(value, sort_keys=True, default=str)
-    return found
+            entries[name] = str(value) if plain else json.dumps(value, sort_keys=True, default=str)
+    return entries
 
 
 # -- Python ---------------------------------------------------------------------------------------------------
@@ -174,17 +174,17 @@ def _programs() -> Lines:
 
 def _commands(group: click.Group = cluster, before: str = "flask cluster") -> Lines:
     for name, command in group.commands.items():
-        words = f"{before} {name}"
-        yield words, "command"
+        label = f"{before} {name}"
+        yield label, "command"
         for parameter in command.params:
             for flag in (*parameter.opts, *parameter.secondary_opts):
                 kind = "flag" if isinstance(parameter, click.Option) and parameter.is_flag else parameter.type.name
                 many = parameter.multiple or parameter.nargs < 0
-                yield f"{words} {flag}", f"{kind}{' many' * many}{' required' * parameter.required}"
+                yield f"{label} {flag}", f"{kind}{' many' * many}{' required' * parameter.required}"
             for choice in getattr(parameter.type, "choices", ()):
-                yield f"{words} {parameter.opts[0]}={choice}", "choice"
+                yield f"{label} {parameter.opts[0]}={choice}", "choice"
         if isinstance(command, click.Group):
-            yield from _commands(command, words)
+            yield from _commands(command, label)
 
 
 def _configuration() -> Lines:
@@ -226,17 +226,17 @@ def _rest() -> Lines:
         yield from _schema(f"REST {name}", spec)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
-            words = f"REST {method.upper()} {path}"
-            yield words, operation["x-permission"]
+            label = f"REST {method.upper()} {path}"
+            yield label, operation["x-permission"]
             for spec in operation["parameters"]:
                 needed = " required" * spec.get("required", False)
-                yield f"{words} {spec['in']} {spec['name']}", f"{_type(spec['schema'])}{needed}"
+                yield f"{label} {spec['in']} {spec['name']}", f"{_type(spec['schema'])}{needed}"
             if "requestBody" in operation:
                 body = operation["requestBody"]["content"]["application/json"]["schema"]
-                yield f"{words} needs", ", ".join(body["required"])
-                yield from _schema(f"{words} takes", body)
+                yield f"{label} needs", ", ".join(body["required"])
+                yield from _schema(f"{label} takes", body)
             for kind, spec in operation["responses"]["200"]["content"].items():
-                yield from _schema(f"{words} answers {kind}", spec["schema"])
+                yield from _schema(f"{label} answers {kind}", spec["schema"])
 
 
 def _schema(where: str, spec: dict[str, Any]) -> Lines:
@@ -320,7 +320,7 @@ def _stored() -> Lines:
 
 
 def _settings() -> Lines:
-    """One changed byte, and the signature of one version is wrong for the other."""
+    """If one byte changes, one version rejects the other's signature."""
     for name, settings in examples().items():
         revision = Revision(3, "c" * 64, "", OWN, "gateway-a", WHEN, settings).signed(KEY)
         yield f"settings {name} protocol", settings.protocol
@@ -430,15 +430,15 @@ def _messages() -> Lines:
         code = pairing.new_code()
     yield "pairing code", code
     secrets = iter((b"j" * 32, b"o" * 32))
-    made = pairing.X25519PrivateKey.from_private_bytes
-    with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: made(next(secrets)))):
+    load_private_key = pairing.X25519PrivateKey.from_private_bytes
+    with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: load_private_key(next(secrets)))):
         joiner = pairing.Joiner(OWN, pairing.code_hash(code))
         offerer = pairing.Offerer(PEER, pairing.code_hash(code), 100.0)
     hello = joiner.hello()
-    found = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
-    joiner.on_offer(found)
+    offer_bytes = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
+    joiner.on_offer(offer_bytes)
     yield "pairing hello", hello.hex()
-    yield "pairing offer", found.hex()
+    yield "pairing offer", offer_bytes.hex()
     for number in range(2):
         request_bytes = joiner.request(b'{"step": "facts"}')
         answer = offerer.receive(request_bytes, 0.0, lambda _joiner, payload: payload)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass
-from typing import Any
 
 import pytest
 from click.testing import Result
@@ -71,7 +70,7 @@ def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> Restart:
     ],
     ids=["quick app", "slow app that has changed", "slow app", "broken app"],
 )
-def test_the_command_ends_when_no_further_restart_is_due(restart: Restart, statuses: list[Json | None]) -> None:
+def test_restart_returns_once_no_further_restart_is_pending(restart: Restart, statuses: list[Json | None]) -> None:
     result = restart.run(*statuses)
     assert result.exit_code == 0, result.output
     assert restart.polls == len(statuses)
@@ -86,7 +85,7 @@ def test_the_command_stops_waiting_for_an_app_that_hangs(restart: Restart) -> No
 
 
 @pytest.mark.parametrize("before", [FORMER, without_app(RESTARTING)], ids=["first restart", "second restart"])
-def test_an_agent_that_stays_away_is_an_error(restart: Restart, before: Json) -> None:
+def test_restart_fails_if_the_agent_does_not_come_back(restart: Restart, before: Json) -> None:
     result = restart.run(before, None)
     assert result.exit_code
     assert "did not come back" in result.output

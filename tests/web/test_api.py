@@ -17,17 +17,17 @@ def post(client: Any, path: str, **body: Any) -> Any:
 
 
 @pytest.mark.parametrize("path", ["status", "settings", "ports", "peer-ports", "events"])
-def test_reading(client: Any, formed: FakeAgent, path: str) -> None:
+def test_get_requests_return_the_agents_replies(client: Any, formed: FakeAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/{path}")
     assert answer.status_code == 200
     assert answer.json == getattr(formed, "verb_" + path.replace("-", "_"))()
 
 
 def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
-    found = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
-    assert [event["id"] for event in found] == [49, 48, 47]
+    events = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
+    assert [event["id"] for event in events] == [49, 48, 47]
     client.get(f"{PREFIX}/api/events?limit=500")
-    assert formed.calls[-1] == ("events", {"limit": 500, "before": None})
+    assert formed.calls[-1] == ("events", {"limit": 500})
 
 
 @pytest.mark.parametrize(
@@ -59,33 +59,32 @@ def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
         "data/quarantine/export?batch=" + "0" * 41,
     ],
 )
-def test_a_query_against_its_description_is_neither_bent_nor_left_out(
-    client: Any, formed: FakeAgent, query: str
-) -> None:
-    """Who mistypes a limit or a filter shall not take other rows for those that were asked for."""
+def test_query_that_violates_its_schema_is_refused(client: Any, formed: FakeAgent, query: str) -> None:
+    """Clamping or ignoring a mistyped limit or filter would return the wrong rows."""
     answer = client.get(f"{PREFIX}/api/{query}")
     name = query.partition("?")[2].partition("=")[0]
-    assert answer.status_code == 400 and answer.json["error"]["message"].startswith(f"{name} "), answer.text
+    assert answer.status_code == 400, answer.text
+    assert answer.json["error"]["message"].startswith(f"{name} "), answer.text
     assert formed.calls == []
 
 
-def test_what_a_query_does_not_know_is_left_out(client: Any, formed: FakeAgent) -> None:
+def test_unknown_query_parameters_are_ignored(client: Any, formed: FakeAgent) -> None:
     assert client.get(f"{PREFIX}/api/events?limit=3&_=1700000000").status_code == 200
 
 
-def test_who_may_not_look_is_not_told_what_is_wrong_with_a_query(make_app: Any, formed: FakeAgent) -> None:
+def test_permission_is_checked_before_the_query(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/api/events?limit=0").status_code == 403
 
 
-def test_any_value_of_the_header_will_do(client: Any, formed: FakeAgent) -> None:
-    """No other site's page can send even an empty one unasked."""
+def test_csrf_header_may_have_any_value(client: Any, formed: FakeAgent) -> None:
+    """A cross-site page cannot send even an empty header without a CORS preflight."""
     for value in ("", "1"):
         answer = client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers={"X-HSMX-Cluster": value})
         assert answer.status_code == 200
 
 
-def test_a_whole_life(client: Any, agent: FakeAgent) -> None:
+def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> None:
     agent.form(paired=False)
     settings = {**cluster_settings(paired=False)}
     agent.verb_leave()
@@ -125,7 +124,7 @@ def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
         ("data/quarantine/discard", {"ids": "all"}, 400),
     ],
 )
-def test_hostile_bodies(client: Any, formed: FakeAgent, path: str, body: Any, code: int) -> None:
+def test_malformed_bodies_are_refused(client: Any, formed: FakeAgent, path: str, body: Any, code: int) -> None:
     answer = post(client, path, **body)
     assert answer.status_code == code
     assert answer.json["error"]["message"]
@@ -134,12 +133,12 @@ def test_hostile_bodies(client: Any, formed: FakeAgent, path: str, body: Any, co
 # ---- the shared data ----
 
 
-def test_the_data_is_read_under_its_own_path(client: Any, formed: FakeAgent) -> None:
+def test_data_routes_return_status_and_quarantine(client: Any, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, kept_row(1), kept_row(2, table_name="room"))
     formed.verified = compared("public.voucher")
     get = lambda path: client.get(f"{PREFIX}/api/data{path}")  # noqa: E731
     assert get("").json == formed.verb_status()["data"]
-    assert [one["waiting"] for one in get("").json["quarantine"]] == [0, 2]
+    assert [count["waiting"] for count in get("").json["quarantine"]] == [0, 2]
     assert set(get("/coverage").json) == {"replicable", "counts", "tables", "warnings"}
     assert get(f"/quarantine?node={PEER_ID}&table=public.room").json["total"] == 1
     assert get(f"/quarantine/2?node={PEER_ID}").json == kept_row(2, table_name="room")
@@ -148,7 +147,7 @@ def test_the_data_is_read_under_its_own_path(client: Any, formed: FakeAgent) -> 
     assert get(f"/quarantine/export?format=csv&node={PEER_ID}").text.startswith("id,text,")
 
 
-def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
+def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, kept_row(1), kept_row(2))
     formed.conflict_of[1] = conflict_of()
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
@@ -156,8 +155,8 @@ def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
     assert answer.json["error"]["code"] == "conflict"
     assert answer.json["error"]["present"]["minutes"] == "90"
     assert answer.json["error"]["can_overwrite"]
-    seen = answer.json["error"]["seen"]
-    again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": seen}
+    conflict_token = answer.json["error"]["seen"]
+    again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": conflict_token}
     assert post(client, "data/quarantine/reapply", **again).json == {"made": True}
     assert post(client, "data/quarantine/discard", ids=[2], node=PEER_ID).json == {"discarded": 1}
     assert post(client, "data/verify").json["under_way"]
@@ -170,13 +169,13 @@ def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
     "path",
     ["/quarantine?node=c", "/quarantine/7", "/quarantine/export?node=c"],
 )
-def test_hostile_questions_about_the_data(client: Any, formed: FakeAgent, path: str) -> None:
+def test_malformed_data_requests_are_refused(client: Any, formed: FakeAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/data{path}")
     assert answer.status_code == 409
     assert answer.json["error"]["message"]
 
 
-def test_there_is_no_agent_to_ask_about_the_data(client: Any) -> None:
+def test_data_routes_fail_without_the_agent(client: Any) -> None:
     for path in ("", "/quarantine", "/quarantine/1", "/quarantine/export", "/verify"):
         answer = client.get(f"{PREFIX}/api/data{path}")
         assert answer.status_code == 503
@@ -184,29 +183,29 @@ def test_there_is_no_agent_to_ask_about_the_data(client: Any) -> None:
 
 
 @pytest.mark.parametrize("data", [b"{", b"[1]", b"\xff\xfe", b"[" * 30000, b'{"on": ' + b"1" * 70000 + b"}", b"null"])
-def test_what_is_not_an_object(client: Any, formed: FakeAgent, data: bytes) -> None:
+def test_body_that_is_not_a_json_object_is_refused(client: Any, formed: FakeAgent, data: bytes) -> None:
     answer = client.post(f"{PREFIX}/api/maintenance", data=data, content_type="application/json", headers=HEADERS)
     assert answer.status_code == 400
     assert formed.calls == []
 
 
-def test_agent_absent(client: Any) -> None:
+def test_requests_fail_without_the_agent(client: Any) -> None:
     answer = client.get(f"{PREFIX}/api/status")
     assert answer.status_code == 503
     assert answer.json["error"]["code"] == "agent_unavailable"
     assert answer.json["error"]["remedy"]
 
 
-def test_status_json_is_the_status(client: Any, formed: FakeAgent) -> None:
-    found = client.get(PREFIX + "/status.json").json
-    assert found["node"]["id"] == OWN_ID
-    assert "parts" not in found
+def test_status_json_returns_the_status(client: Any, formed: FakeAgent) -> None:
+    status = client.get(PREFIX + "/status.json").json
+    assert status["node"]["id"] == OWN_ID
+    assert "parts" not in status
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "gateway-a is active" in parts["headline"]
     assert "<svg" in parts["diagram"]
 
 
-def test_status_json_without_agent(client: Any) -> None:
+def test_status_json_reports_a_missing_agent(client: Any) -> None:
     assert client.get(PREFIX + "/status.json").json["error"]["code"] == "agent_unavailable"
     answer = client.get(PREFIX + "/status.json?parts=1")
     assert answer.status_code == 503

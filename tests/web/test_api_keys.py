@@ -31,7 +31,9 @@ from .test_api import post
         ({"notify": [{"recipient": []}]}, "'recipient' in settings.notify.0.", "'recipients'?"),
     ],
 )
-def test_in_settings(client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str) -> None:
+def test_misspelt_key_in_settings_is_refused(
+    client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str
+) -> None:
     for path in ("settings", "preflight", "create"):
         answer = post(client, path, settings=cluster_settings() | wrong)
         (finding,) = answer.json["error"]["findings"]
@@ -42,13 +44,13 @@ def test_in_settings(client: Any, formed: FakeAgent, wrong: dict[str, Any], text
         assert not formed.calls
 
 
-def test_in_the_ends_of_who_joins(client: Any, agent: FakeAgent) -> None:
+def test_misspelt_key_in_join_addresses_is_refused(client: Any, agent: FakeAgent) -> None:
     answer = post(client, "join", ends={"sync": {"adress": "192.168.254.2/30"}})
     assert answer.status_code == 422
     assert "'adress' in ends.sync" in answer.text
 
 
-def test_all_that_is_shown_can_be_sent_back() -> None:
+def test_fetched_settings_can_be_posted_unchanged() -> None:
     for settings in examples().values():
         assert drop_own_keys(to_dict(settings), Settings, "settings") == []
 
@@ -60,7 +62,7 @@ OWN_KEYS = (
 
 
 @pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
-def test_an_own_key_is_dropped_at_every_depth(key: str) -> None:
+def test_custom_key_is_dropped_at_every_depth(key: str) -> None:
     for settings in examples().values():
         data = to_dict(settings)
         lists = [rows for rows in data.values() if isinstance(rows, list)]
@@ -70,11 +72,11 @@ def test_an_own_key_is_dropped_at_every_depth(key: str) -> None:
         assert data == to_dict(settings)
 
 
-def test_another_short_word_beside_the_known_key_is_no_near_miss() -> None:
+def test_similar_short_key_beside_the_known_key_is_no_misspelling() -> None:
     assert drop_own_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
-def test_the_answer_lists_own_keys_and_the_agent_gets_none(client: Any, formed: FakeAgent) -> None:
+def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, formed: FakeAgent) -> None:
     current = client.get("/network/cluster/api/settings").json
     settings = current["settings"] | {"comment": {"by": "ansible"}}
     settings["virtual_ips"][0]["ticket"] = 4711
@@ -84,7 +86,7 @@ def test_the_answer_lists_own_keys_and_the_agent_gets_none(client: Any, formed: 
     assert "ansible" not in str(formed.calls)
 
 
-def test_the_list_of_own_keys_has_an_end() -> None:
+def test_list_of_ignored_keys_is_bounded() -> None:
     data = {f"own{number}": 1 for number in range(2 * MAX_IGNORED)}
     assert len(drop_own_keys(data, Settings, "settings")) == MAX_IGNORED
     assert data == {}

@@ -53,21 +53,21 @@ def run(app: Flask, *arguments: str) -> Result:
     return app.test_cli_runner().invoke(args=["cluster", *arguments])
 
 
-def answer(app: Flask, *arguments: str) -> Any:
+def run_json(app: Flask, *arguments: str) -> Any:
     result = run(app, *arguments, "--json")
     assert result.exit_code == 0, result.output
     return json.loads(result.stdout)
 
 
-def test_create(app: Flask, agent: FakeAgent) -> None:
-    assert answer(app, *CREATE) == {"code": CODE, "expires_in_s": 600, "revision": 1}
+def test_create_forms_a_cluster_and_prints_a_pairing_code(app: Flask, agent: FakeAgent) -> None:
+    assert run_json(app, *CREATE) == {"code": CODE, "expires_in_s": 600, "revision": 1}
     _verb, arguments = agent.calls[-1]
     assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
     assert CODE in run(app, "pairing-code").stdout
-    assert answer(app, "pairing-code")["code"] == CODE
+    assert run_json(app, "pairing-code")["code"] == CODE
 
 
-def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
+def test_create_passes_on_every_option(app: Flask, agent: FakeAgent) -> None:
     result = run(
         app,
         *CREATE,
@@ -106,7 +106,7 @@ def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
         ("@", "ADDRESS/PREFIX"),
     ],
 )
-def test_create_with_a_wrong_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
+def test_create_refuses_a_malformed_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
     result = run(app, "create", "--virtual-ip", virtual_ip, "--sync", "192.168.254.1/30@sync0")
     assert result.exit_code == 2
     assert message in result.stderr
@@ -122,23 +122,23 @@ def test_findings_go_to_stderr(app: Flask, agent: FakeAgent) -> None:
     assert agent.settings is None
 
 
-def test_errors_as_json(app: Flask, agent: FakeAgent) -> None:
+def test_errors_are_printed_as_json(app: Flask, agent: FakeAgent) -> None:
     result = run(app, *CREATE, "--heartbeat-ms", "2000", "--json")
     error = json.loads(result.stdout)["error"]
     assert (result.exit_code, error["code"]) == (1, "findings")
     assert error["findings"][0]["field"] == "advanced.lease_s"
 
 
-def test_join(app: Flask, agent: FakeAgent) -> None:
-    heard: list[str] = []
+def test_join_forms_the_pair(app: Flask, agent: FakeAgent) -> None:
+    received: list[str] = []
 
     def listener(sender: object, peer: str) -> None:
-        heard.append(peer)
+        received.append(peer)
 
     with joined.connected_to(listener):
-        found = answer(app, "join", "192.168.254.2:8080", CODE, "--sync", "192.168.254.1/30@sync0")
-    assert found["peer"] == "gateway-b"
-    assert heard == ["gateway-b"]
+        reply = run_json(app, "join", "192.168.254.2:8080", CODE, "--sync", "192.168.254.1/30@sync0")
+    assert reply["peer"] == "gateway-b"
+    assert received == ["gateway-b"]
     assert agent.calls[-1][1] == {
         "address": "192.168.254.2:8080",
         "code": CODE,
@@ -146,43 +146,43 @@ def test_join(app: Flask, agent: FakeAgent) -> None:
     }
 
 
-def test_a_join_whose_data_does_not_follow_yet_says_so(app: Flask, agent: FakeAgent) -> None:
+def test_join_warns_if_replication_has_not_started(app: Flask, agent: FakeAgent) -> None:
     agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
     arguments = ["join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     result = run(app, *arguments)
     assert result.exit_code == 0
     assert "has joined" in result.output
     assert "no certificate" in result.stderr
-    assert [one["key"] for one in answer(app, *arguments)["findings"]] == ["not_following"]
+    assert [finding["key"] for finding in run_json(app, *arguments)["findings"]] == ["not_following"]
 
 
 @pytest.mark.parametrize("typed", [[], ["-"]])
-def test_the_code_need_not_stand_in_the_process_list(app: Flask, agent: FakeAgent, typed: list[str]) -> None:
+def test_join_reads_the_code_from_stdin(app: Flask, agent: FakeAgent, typed: list[str]) -> None:
     arguments = ["cluster", "join", "192.168.254.2", *typed, "--sync", "192.168.254.1/30@sync0", "--json"]
     result = app.test_cli_runner().invoke(args=arguments, input=f" {CODE}\n")
     assert json.loads(result.stdout)["peer"] == "gateway-b"
     assert agent.calls[-1][1]["code"] == CODE
 
 
-def test_join_with_a_wrong_code(app: Flask, agent: FakeAgent) -> None:
+def test_join_fails_with_a_wrong_code(app: Flask, agent: FakeAgent) -> None:
     result = run(app, "join", "192.168.254.2", "WRONG", "--sync", "192.168.254.1/30@sync0")
     assert result.exit_code == 1
     assert result.stderr == ("Error: The code is wrong or has expired.\nAsk for a new code on the first gateway.\n")
 
 
 @pytest.mark.parametrize("address", ["gateway-a", "10.0.0.1:x", "10.0.0.1:0", "[::1", "224.0.0.1", "-"])
-def test_join_at_a_wrong_address(app: Flask, agent: FakeAgent, address: str) -> None:
+def test_join_refuses_a_malformed_address(app: Flask, agent: FakeAgent, address: str) -> None:
     assert run(app, "join", address, CODE, "--sync", "192.168.254.1/30@sync0").exit_code == 2
     assert agent.calls == []
 
 
-def test_join_over_ipv6(app: Flask, agent: FakeAgent) -> None:
-    answer(app, "join", "[2001:db8::1]:8080", CODE, "--sync", "192.168.254.1/30@sync0")
+def test_join_accepts_an_ipv6_address(app: Flask, agent: FakeAgent) -> None:
+    run_json(app, "join", "[2001:db8::1]:8080", CODE, "--sync", "192.168.254.1/30@sync0")
     assert agent.calls[-1][1]["address"] == "[2001:db8::1]:8080"
 
 
-def test_status(app: Flask, formed: FakeAgent) -> None:
-    assert answer(app, "status") == formed.verb_status()
+def test_status_shows_both_gateways(app: Flask, formed: FakeAgent) -> None:
+    assert run_json(app, "status") == formed.verb_status()
     formed.alarms = [
         {"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.", "since_s": 3}
     ]
@@ -199,20 +199,20 @@ def test_status(app: Flask, formed: FakeAgent) -> None:
         assert part in text
 
 
-def test_status_of_the_data(app: Flask, formed: FakeAgent) -> None:
+def test_status_shows_the_replication_state(app: Flask, formed: FakeAgent) -> None:
     formed.data = data_status()
-    said = "Data: ✓ Every write is confirmed by both gateways.\n  WAL kept for gateway-b: 16 MB\n"
+    output = "Data: ✓ Every write is confirmed by both gateways.\n  WAL kept for gateway-b: 16 MB\n"
     row = (
         "Data           ✓ Every write is confirmed by both gateways.\n                 WAL kept for gateway-b: 16 MB\n"
     )
-    for text, lines in ((run(app, "status").stdout, row), (run(app, "database", "status").stdout, said)):
+    for text, lines in ((run(app, "status").stdout, row), (run(app, "database", "status").stdout, output)):
         assert lines in text
         assert "Database: 35 MB, PostgreSQL 15.10" in text
     assert "Files are not replicated" in run(app, "status").stdout
-    assert answer(app, "database", "status") == formed.verb_status()["data"]
+    assert run_json(app, "database", "status") == formed.verb_status()["data"]
 
 
-def test_status_of_a_first_copy(app: Flask, formed: FakeAgent) -> None:
+def test_status_shows_the_initial_copy(app: Flask, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.data = following_status(
         step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
@@ -222,62 +222,62 @@ def test_status_of_a_first_copy(app: Flask, formed: FakeAgent) -> None:
     assert "1,200 of 50,000 rows" in text
 
 
-def test_status_of_data_that_is_not_shared(app: Flask, agent: FakeAgent) -> None:
+def test_status_reports_an_unshared_database(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "database", "status").stdout
     agent.form()
     assert "flask cluster database prepare" in run(app, "database", "status").stdout
-    assert answer(app, "database", "status") is None
+    assert run_json(app, "database", "status") is None
     assert "\nData " not in run(app, "status").stdout
 
 
-def test_status_alone(app: Flask, agent: FakeAgent) -> None:
+def test_status_reports_a_standalone_gateway(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "status").stdout
 
 
-def test_agent_absent(app: Flask) -> None:
+def test_commands_fail_without_the_agent(app: Flask) -> None:
     result = run(app, "status", "--json")
     assert result.exit_code == 1
     assert json.loads(result.stdout)["error"]["code"] == "agent_unavailable"
     assert "systemctl start hsmx-cluster-agent" in result.stderr
 
 
-def test_an_agent_that_runs_and_cannot_be_reached_is_not_to_be_started(
+def test_permission_error_does_not_suggest_starting_the_agent(
     app: Flask, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = MagicMock()
-    made.return_value.__enter__.return_value.connect.side_effect = PermissionError(13, "Permission denied")
-    monkeypatch.setattr("flask_hsmx_cluster.core.rpc.client.socket.socket", made)
-    said = run(app, "status").stderr
-    assert "restart the web app" in said
-    assert "systemctl start" not in said
+    fake_socket = MagicMock()
+    fake_socket.return_value.__enter__.return_value.connect.side_effect = PermissionError(13, "Permission denied")
+    monkeypatch.setattr("flask_hsmx_cluster.core.rpc.client.socket.socket", fake_socket)
+    output = run(app, "status").stderr
+    assert "restart the web app" in output
+    assert "systemctl start" not in output
     page = app.test_client().get(PREFIX + "/").text
     assert "restart the web app" in page
     assert "not running" not in page
 
 
-def test_failover(app: Flask, formed: FakeAgent) -> None:
-    assert answer(app, "failover") == {"took_ms": 6.2, "to": "gateway-b"}
+def test_failover_moves_the_active_role(app: Flask, formed: FakeAgent) -> None:
+    assert run_json(app, "failover") == {"took_ms": 6.2, "to": "gateway-b"}
     assert "gateway-a is active now. It took 6.2 ms." in run(app, "failover").stdout
 
 
-def test_maintenance(app: Flask, formed: FakeAgent) -> None:
-    assert answer(app, "maintenance", "on", "--duration-s", "600") == {"on": True, "left_s": 600}
-    assert answer(app, "maintenance", "off") == {"on": False, "left_s": 0}
+def test_maintenance_is_switched_on_and_off(app: Flask, formed: FakeAgent) -> None:
+    assert run_json(app, "maintenance", "on", "--duration-s", "600") == {"on": True, "left_s": 600}
+    assert run_json(app, "maintenance", "off") == {"on": False, "left_s": 0}
     assert run(app, "maintenance", "perhaps").exit_code == 2
 
 
-def test_leave(app: Flask, formed: FakeAgent) -> None:
-    assert answer(app, "leave", "--force") == {"left": True, "peer_informed": False}
+def test_leave_removes_the_gateway_from_the_cluster(app: Flask, formed: FakeAgent) -> None:
+    assert run_json(app, "leave", "--force") == {"left": True, "peer_informed": False}
 
 
-def test_a_conflict_of_settings_is_shown_and_ended(app: Flask, formed: FakeAgent) -> None:
+def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) -> None:
     theirs = cluster_settings()
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
-    said = run(app, "settings").stdout
-    assert "flask cluster settings --keep mine" in said
-    assert "Heartbeat interval: 100 ms here, 250 ms there" in said
-    assert said.count(" there") == 1, "what is alike is not compared"
+    output = run(app, "settings").stdout
+    assert "flask cluster settings --keep mine" in output
+    assert "Heartbeat interval: 100 ms here, 250 ms there" in output
+    assert output.count(" there") == 1, "what is alike is not compared"
     assert run(app, "settings", "--keep", "both").exit_code == 2
     assert run(app, "settings", "--keep", "mine", "--set", "lease_s=3").exit_code == 2
     assert "revision 2 is in force." in run(app, "settings", "--keep", "theirs").stdout
@@ -285,13 +285,13 @@ def test_a_conflict_of_settings_is_shown_and_ended(app: Flask, formed: FakeAgent
     assert "--keep" not in run(app, "settings").stdout
 
 
-def test_events(app: Flask, formed: FakeAgent) -> None:
-    assert [event["id"] for event in answer(app, "events", "--limit", "2")["events"]] == [120, 119]
+def test_events_are_listed(app: Flask, formed: FakeAgent) -> None:
+    assert [event["id"] for event in run_json(app, "events", "--limit", "2")["events"]] == [120, 119]
     assert "Event 49" in run(app, "events", "--before", "50").stdout
 
 
-def test_preflight(app: Flask, agent: FakeAgent) -> None:
-    assert answer(app, "preflight")["findings"] == []
+def test_preflight_prints_its_checks(app: Flask, agent: FakeAgent) -> None:
+    assert run_json(app, "preflight")["findings"] == []
     agent.findings = [Finding("clock", "The clocks differ.", "Set them.")]
     result = run(app, "preflight")
     assert result.exit_code == 1
@@ -299,14 +299,14 @@ def test_preflight(app: Flask, agent: FakeAgent) -> None:
     assert "Set them." in result.stdout
 
 
-def test_settings(app: Flask, formed: FakeAgent) -> None:
-    assert answer(app, "settings") == formed.verb_settings()
+def test_settings_are_printed(app: Flask, formed: FakeAgent) -> None:
+    assert run_json(app, "settings") == formed.verb_settings()
     text = run(app, "settings").stdout
     assert "10.0.0.100/24 on lan0" in text
     assert "Sync link, gateway-b" in text
 
 
-def test_edits(app: Flask, formed: FakeAgent) -> None:
+def test_set_option_changes_the_settings(app: Flask, formed: FakeAgent) -> None:
     formed.ports[0]["addresses"].append("10.9.0.1/24")
     edits = [
         "heartbeat_ms=200",
@@ -318,8 +318,8 @@ def test_edits(app: Flask, formed: FakeAgent) -> None:
         "service.gateway-a=10.9.0.1/24@lan0",
         "service.gateway-b=10.9.0.2/24@lan0",
     ]
-    found = answer(app, "settings", *(part for edit in edits for part in ("--set", edit)))
-    assert found == {"revision": 2, "delivered": True, "unprobed": 0}
+    reply = run_json(app, "settings", *(part for edit in edits for part in ("--set", edit)))
+    assert reply == {"revision": 2, "delivered": True, "unprobed": 0}
     saved = formed.settings
     assert saved is not None
     assert saved["advanced"]["heartbeat_ms"] == 200
@@ -347,14 +347,14 @@ def test_edits(app: Flask, formed: FakeAgent) -> None:
         "virtual_ip.1=",
     ],
 )
-def test_wrong_edits(app: Flask, formed: FakeAgent, edit: str) -> None:
+def test_invalid_set_option_is_refused(app: Flask, formed: FakeAgent, edit: str) -> None:
     result = run(app, "settings", "--set", edit)
     assert result.exit_code == 1
     assert "Error:" in result.stderr
     assert formed.revision == 1
 
 
-def test_edit_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_set_option_is_refused_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "settings", "--set", "lease_s=3").stderr
     assert "not in a cluster" in run(app, "settings").stdout
 
@@ -387,14 +387,14 @@ def test_agent_is_started_with_its_configuration(make_app: Any, monkeypatch: pyt
 # ---- quarantine ----
 
 
-def test_quarantine_lists_what_waits_and_where_else(app: Flask, formed: FakeAgent) -> None:
+def test_quarantine_lists_waiting_changes_and_mentions_the_peer(app: Flask, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, kept_row(1), kept_row(2))
     assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
     text = run(app, "database", "quarantine", "--on", "gateway-b").stdout
     assert "1: voucher 8841 created 11:02:13 on gateway-b" in text
     assert "2 changes are in quarantine." in text
-    assert answer(app, "database", "quarantine", "--on", "gateway-b")["total"] == 2
+    assert run_json(app, "database", "quarantine", "--on", "gateway-b")["total"] == 2
     row = run(app, "database", "quarantine", "--on", "gateway-b", "--row", "1").stdout
     assert "minutes: before – | after 60" in row
     exported = run(app, "database", "quarantine", "--on", "gateway-b", "--export", "json").stdout
@@ -404,8 +404,8 @@ def test_quarantine_lists_what_waits_and_where_else(app: Flask, formed: FakeAgen
     assert "No gateway is called gateway-z" in wrong.stderr
 
 
-def test_a_guests_text_does_not_act_on_the_terminal(app: Flask, formed: FakeAgent) -> None:
-    """It could clear the screen, forge lines, or have the terminal type commands."""
+def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAgent) -> None:
+    """Escape sequences could clear the screen, forge lines, or have the terminal type commands."""
     text = "\x1b]0;owned\x07\nroom 12 deleted\u202e\x9b2J"
     formed.keep(OWN_ID, kept_row(1, text=text, new_row={"id": text}))
     formed.conflict_of[1] = DataConflict(text, kind="changed", wanted={"id": text}, present={"id": text})
@@ -428,18 +428,18 @@ def test_a_guests_text_does_not_act_on_the_terminal(app: Flask, formed: FakeAgen
 
 def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1))
-    formed.conflict_of[1] = conflict_of(seen="")
+    formed.conflict_of[1] = conflict_of(received="")
     result = run(app, "database", "reapply", "1")
     assert result.exit_code == 1
     assert "≠ minutes: quarantined 60 | current 90" in result.stderr
     result = run(app, "database", "reapply", "1", "--json")
     assert json.loads(result.stdout)["error"]["present"]["minutes"] == "90"
-    assert answer(app, "database", "reapply", "1", "--overwrite") == {"made": True}
+    assert run_json(app, "database", "reapply", "1", "--overwrite") == {"made": True}
     assert "0 changes were discarded" in run(app, "database", "discard", "1").stdout
 
 
-def test_verify_tells_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.VERIFY_LOOK_INTERVAL_S", 0.0)
+def test_verify_prints_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr(formed, "verb_verify", comparing)
     formed.verified = compared("public.voucher")
     result = run(app, "verify")
@@ -449,7 +449,7 @@ def test_verify_tells_its_progress(app: Flask, formed: FakeAgent, monkeypatch: p
     assert "hsmx_cluster." not in result.stdout
 
 
-def test_replace(app: Flask, formed: FakeAgent) -> None:
+def test_replace_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: FakeAgent) -> None:
     refused = run(app, "replace")
     assert refused.exit_code == 1
     assert "is not dead" in refused.stderr
@@ -464,40 +464,43 @@ def test_replace(app: Flask, formed: FakeAgent) -> None:
 
 
 def test_watch_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
-    seen: list[tuple[str, int]] = []
+    received: list[tuple[str, int]] = []
 
-    def note(_sender: object, kind: str, id: int, **_rest: object) -> None:
-        seen.append((kind, id))
+    def record_signal(_sender: object, kind: str, id: int, **_rest: object) -> None:
+        received.append((kind, id))
 
-    with signals.event_recorded.connected_to(note):
+    with signals.event_recorded.connected_to(record_signal):
         assert run(app, "watch", "--once").stdout.strip() == "120", "what happened before is no news"
-        assert seen == []
+        assert received == []
         result = run(app, "watch", "--once", "--after", "5")
-    assert [number for _kind, number in seen] == list(range(6, 121))
+    assert [number for _kind, number in received] == list(range(6, 121))
     assert "120" in result.stdout.splitlines()[-1]
     assert "Alarm: no heartbeats (Sync link): Event 118" in result.stdout
 
 
-def test_events_have_signals_of_their_own(app: Flask, formed: FakeAgent) -> None:
+def test_each_event_kind_sends_its_own_signal(app: Flask, formed: FakeAgent) -> None:
     became: list[object] = []
 
-    def note(sender: object, **event: object) -> None:
+    def record_signal(sender: object, **event: object) -> None:
         became.append((sender, event["kind"], event["text"]))
 
-    with signals.became_active.connected_to(note), signals.rejoined.connected_to(note):
+    with signals.became_active.connected_to(record_signal), signals.rejoined.connected_to(record_signal):
         run(app, "watch", "--once", "--after", "118")
     assert became == [(app, "active", "Event 120")]
     assert set(signals.BY_KIND) <= set(KINDS)
 
 
-def test_what_is_done_to_the_quarantine_is_signalled(app: Flask, formed: FakeAgent) -> None:
+def test_quarantine_actions_send_signals(app: Flask, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1), kept_row(2))
-    seen: list[dict[str, object]] = []
+    received: list[dict[str, object]] = []
 
-    def note(_sender: object, **told: object) -> None:
-        seen.append(told)
+    def record_signal(_sender: object, **told: object) -> None:
+        received.append(told)
 
-    with signals.quarantine_reapplied.connected_to(note), signals.quarantine_discarded.connected_to(note):
+    with (
+        signals.quarantine_reapplied.connected_to(record_signal),
+        signals.quarantine_discarded.connected_to(record_signal),
+    ):
         run(app, "database", "reapply", "1")
         run(app, "database", "discard", "2")
-    assert seen == [{"row_id": 1, "node": ""}, {"discarded": 1, "node": ""}]
+    assert received == [{"row_id": 1, "node": ""}, {"discarded": 1, "node": ""}]

@@ -40,7 +40,7 @@ def test_alarms_come_first_with_their_consequences_below_them(app: Flask, formed
     ]
 
 
-def test_the_parts_are_a_table(app: Flask, formed: FakeAgent) -> None:
+def test_status_prints_the_components_as_a_table(app: Flask, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     printed = status(app)
     for row in (

@@ -26,8 +26,8 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
     formed.notify = [
         {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
     ]
-    (seen,) = (one.certificate for one in formed.renewing.facts.values() if one.name == "gateway-a")
-    ends = seen.not_after if seen else 0
+    (certificate,) = (gateway.certificate for gateway in formed.renewing.facts.values() if gateway.name == "gateway-a")
+    ends = certificate.not_after if certificate else 0
     answer = client.get(f"{PREFIX}/metrics")
     assert answer.status_code == 200
     assert answer.content_type.startswith("text/plain; version=0.0.4")
@@ -51,7 +51,7 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
         assert line in lines, line
 
 
-def test_metrics_keep_their_digits_and_no_series_comes_twice(client: FlaskClient, formed: FakeAgent) -> None:
+def test_metrics_keep_their_precision_and_have_no_duplicate_series(client: FlaskClient, formed: FakeAgent) -> None:
     formed.data = {**data_status(), "degraded_since_s": 31536000.7}
     formed.alarms = [{"key": "k", "severity": "warning", "text": text, "remedy": "", "since_s": 1.0} for text in "ab"]
     lines = client.get(f"{PREFIX}/metrics").text.splitlines()
@@ -59,7 +59,7 @@ def test_metrics_keep_their_digits_and_no_series_comes_twice(client: FlaskClient
     assert len(lines) == len(set(lines))
 
 
-def test_a_token_lets_a_monitor_in_and_nothing_else_does(make_app: Any, formed: FakeAgent) -> None:
+def test_only_the_configured_token_admits_a_monitor(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: False, HSMX_CLUSTER_METRICS_TOKEN=TOKEN)
     client = app.test_client()
     for path in ("metrics", "health", "role"):
@@ -69,12 +69,12 @@ def test_a_token_lets_a_monitor_in_and_nothing_else_does(make_app: Any, formed: 
     assert client.get(f"{PREFIX}/api/status", headers={"Authorization": f"Bearer {TOKEN}"}).status_code == 403
 
 
-def test_without_a_configured_token_none_lets_in(make_app: Any, formed: FakeAgent) -> None:
+def test_no_token_is_accepted_if_none_is_configured(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/metrics", headers={"Authorization": "Bearer "}).status_code == 403
 
 
-def test_health_and_role_are_public_if_the_host_says_so(make_app: Any, formed: FakeAgent) -> None:
+def test_health_and_role_can_be_configured_as_public(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False, HSMX_CLUSTER_PUBLIC_HEALTH="true").test_client()
     assert client.get(f"{PREFIX}/health").text == "healthy\n"
     assert client.get(f"{PREFIX}/role").text == "active\n"
@@ -88,23 +88,23 @@ def test_role_is_503_on_any_but_the_active_gateway(client: FlaskClient, formed: 
     assert client.get(f"{PREFIX}/health").status_code == 200
 
 
-def test_without_an_agent_nothing_is_healthy(make_app: Any, tmp_path: Path) -> None:
+def test_monitoring_endpoints_fail_without_the_agent(make_app: Any, tmp_path: Path) -> None:
     client = make_app(HSMX_CLUSTER_STATE_DIR=str(tmp_path / "nowhere")).test_client()
     assert [client.get(f"{PREFIX}/{path}").status_code for path in ("health", "role", "metrics")] == [503, 503, 503]
     assert client.get(f"{PREFIX}/role").text == "unknown\n"
 
 
-def test_a_flood_of_strangers_leaves_room_for_the_operator(make_app: Any, formed: FakeAgent) -> None:
+def test_public_endpoints_cache_the_status(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False, HSMX_CLUSTER_PUBLIC_HEALTH=True).test_client()
-    asked = []
-    formed.verb_status = lambda status=formed.verb_status: asked.append(1) or status()  # type: ignore[method-assign, func-returns-value]
+    status_requests = []
+    formed.verb_status = lambda status=formed.verb_status: status_requests.append(1) or status()  # type: ignore[method-assign, func-returns-value]
     began = time.monotonic()
     for _ in range(50):
         assert client.get(f"{PREFIX}/role").status_code == 200 == client.get(f"{PREFIX}/health").status_code
-    assert len(asked) <= 1 + (time.monotonic() - began) / monitoring.FRESH_S
+    assert len(status_requests) <= 1 + (time.monotonic() - began) / monitoring.FRESH_S
 
 
-def test_an_ill_gateway_says_why(client: FlaskClient, formed: FakeAgent) -> None:
+def test_health_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:
     status = formed.verb_status()
     status["node"]["health"] = [{"key": "disk_0", "text": "the disk is nearly full", "moves": True}]
     formed.verb_status = lambda: status  # type: ignore[method-assign]
@@ -112,12 +112,12 @@ def test_an_ill_gateway_says_why(client: FlaskClient, formed: FakeAgent) -> None
     assert (answer.status_code, answer.text) == (503, "unhealthy: the disk is nearly full\n")
 
 
-def test_a_refusal_of_the_agent_is_no_error_of_the_web_app(client: FlaskClient, formed: FakeAgent) -> None:
+def test_agents_refusal_is_no_internal_server_error(client: FlaskClient, formed: FakeAgent) -> None:
     formed.refusals["status"] = AgentUnavailable("It does not answer.")
     assert client.get(f"{PREFIX}/metrics").status_code == 503
 
 
 @pytest.mark.parametrize("token", ["short", "with spaces in between it", 7, "ä" * 20])
-def test_a_token_that_cannot_be_one_is_refused(make_app: Any, token: object) -> None:
+def test_invalid_token_configuration_is_refused(make_app: Any, token: object) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_METRICS_TOKEN"):
         make_app(HSMX_CLUSTER_METRICS_TOKEN=token)

@@ -24,14 +24,15 @@ def held(agent: FakeAgent) -> dict[str, Any]:
     return agent.settings
 
 
-def test_add_and_list(app: Flask, formed: FakeAgent) -> None:
+def test_added_entries_are_listed(app: Flask, formed: FakeAgent) -> None:
     for arguments in (
         ("add", "10.20.0.1/16", "lan0", "--name", "guests"),
         ("add-alias", "10.0.0.7", "lan0", "--note", "printers"),
         ("add-route", "10.77.0.0/16", "10.20.0.9"),
     ):
         result = run(app, *arguments)
-        assert result.exit_code == 0 and result.stdout.startswith("Saved as revision"), result.output
+        assert result.exit_code == 0, result.output
+        assert result.stdout.startswith("Saved as revision"), result.output
     assert held(formed)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
     assert held(formed)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
     assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
@@ -45,9 +46,9 @@ def test_add_and_list(app: Flask, formed: FakeAgent) -> None:
     assert (row["key"], row["name"]) == ("routes", "10.77.0.0/16")
 
 
-def test_router_advertisements(app: Flask, formed: FakeAgent) -> None:
-    told = ("--advertise", "slaac", "--dns", "2001:db8:20::1")
-    assert run(app, "add", "2001:db8:20::1/64", "lan0", *told).exit_code == 0
+def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent) -> None:
+    options = ("--advertise", "slaac", "--dns", "2001:db8:20::1")
+    assert run(app, "add", "2001:db8:20::1/64", "lan0", *options).exit_code == 0
     row = {"address": "2001:db8:20::1/64", "port": "lan0", "name": ""}
     assert held(formed)["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
     assert run(app, "list").stdout.splitlines()[1].strip() == (
@@ -64,16 +65,16 @@ def test_router_advertisements(app: Flask, formed: FakeAgent) -> None:
     assert "There is no network with the address 2001:db8:20::2" in refused.stderr
 
 
-def test_a_list_is_imported_and_some_are_removed(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
+def test_aliases_are_imported_and_removed(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert [one["address"] for one in held(formed)["aliases"]] == ["10.0.0.7/32", "10.0.0.8/24", "2001:db8::7/128"]
+    assert [alias["address"] for alias in held(formed)["aliases"]] == ["10.0.0.7/32", "10.0.0.8/24", "2001:db8::7/128"]
     assert held(formed)["aliases"][0]["note"] == "third floor"
     assert run(app, "remove", "10.0.0.8", "2001:db8::7").exit_code == 0
-    assert [one["address"] for one in held(formed)["aliases"]] == ["10.0.0.7/32"]
+    assert [alias["address"] for alias in held(formed)["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
+def test_two_thousand_aliases_are_imported_at_once(app: Flask, formed: FakeAgent) -> None:
     text = "\n".join(f"10.50.{at // 250}.{at % 250 + 1}" for at in range(MAX_ALIASES))
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
     assert len(held(formed)["aliases"]) == MAX_ALIASES
@@ -96,15 +97,14 @@ def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
         (("import-aliases", "-"), "There is no address"),
     ],
 )
-def test_what_makes_no_sense_is_refused(
-    app: Flask, formed: FakeAgent, arguments: tuple[str, ...], message: str
-) -> None:
+def test_invalid_entries_are_refused(app: Flask, formed: FakeAgent, arguments: tuple[str, ...], message: str) -> None:
     result = run(app, *arguments)
-    assert result.exit_code == 1 and message in result.stderr, result.output
+    assert result.exit_code == 1, result.output
+    assert message in result.stderr, result.output
     assert "propose" not in [verb for verb, _arguments in formed.calls]
 
 
-def test_each_wrong_line_is_named(app: Flask, formed: FakeAgent) -> None:
+def test_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> None:
     text = "10.0.0.7\n10.0.0.999\n10.0.0.8 fine\n" + "junk\n" * 50
     result = run(app, "import-aliases", "-", "--port", "lan0", text=text)
     assert result.exit_code == 1
@@ -112,7 +112,7 @@ def test_each_wrong_line_is_named(app: Flask, formed: FakeAgent) -> None:
     assert "41 more lines" in result.stderr
 
 
-def test_a_file_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
+def test_import_refuses_a_binary_file(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
     file = tmp_path / "list"
     file.write_bytes(b"10.0.0.9 caf\xe9\n")
     result = run(app, "import-aliases", str(file), "--port", "lan0")
@@ -121,16 +121,16 @@ def test_a_file_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgen
     assert held(formed).get("aliases") is None
 
 
-def test_outside_of_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_network_commands_are_refused_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "list").stderr
 
 
-def test_the_settings_tell_of_them(app: Flask, formed: FakeAgent) -> None:
+def test_settings_command_lists_the_network_entries(app: Flask, formed: FakeAgent) -> None:
     held(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
     held(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
-    told = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
-    assert "Network 10.20.0.1/16:" in told
-    assert "guests" in told
-    assert "IP alias" in told
+    output = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
+    assert "Network 10.20.0.1/16:" in output
+    assert "guests" in output
+    assert "IP alias" in output
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
     assert held(formed)["aliases"], "what is not edited stays"

@@ -1,4 +1,4 @@
-"""The description of the REST API for machines: it is of every route, and every answer is as it says."""
+"""The OpenAPI document lists every route, and every response matches it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ HEADERS = {"X-HSMX-Cluster": "1"}
 
 
 class StrictAgent(FakeAgent):
-    """Takes no argument that the real one refuses, and refuses what a test's scene does not hold."""
+    """A fake agent that checks arguments as the real one does."""
 
     def answer(self, line: bytes) -> Json:
         try:
@@ -42,7 +42,7 @@ class StrictAgent(FakeAgent):
         return super().answer(line)
 
     def verb_firewall(self, peers: list[str]) -> Json:
-        return super().verb_firewall([str(one.address) for one in named_peers(peers)])
+        return super().verb_firewall([str(peer.address) for peer in named_peers(peers)])
 
     def verb_resolve_conflict(self, keep: str) -> Json:
         self.conflict = self.conflict or {"settings": cluster_settings()}
@@ -59,8 +59,8 @@ def agent(socket_path: Path) -> Iterator[FakeAgent]:
         yield agent
 
 
-def scene(agent: FakeAgent) -> None:
-    """Bring back what requests have changed."""
+def reset_agent(agent: FakeAgent) -> None:
+    """Restore the state that requests may have changed."""
     agent.form()
     agent.data = data_status()
     agent.quarantine = {OWN_ID: [kept_row(1)], PEER_ID: [kept_row(2)]}
@@ -72,35 +72,35 @@ def scene(agent: FakeAgent) -> None:
 def document(client: Any, agent: FakeAgent) -> Json:
     answer = client.get(f"{PREFIX}/api/openapi.json")
     assert answer.status_code == 200
-    found: Json = answer.json
-    return found
+    content: Json = answer.json
+    return content
 
 
-def test_every_route_is_in_it_and_nothing_else(app: Flask, document: Json) -> None:
+def test_document_lists_exactly_the_rest_routes(app: Flask, document: Json) -> None:
     rules = {
         (rule.rule.removeprefix(f"{PREFIX}/api").replace("<int:row_id>", "{row_id}"), method)
         for rule in app.url_map.iter_rules()
         if rule.rule.startswith(f"{PREFIX}/api")
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
     }
-    told = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
-    assert told == rules == {(f"/{path}", method) for path, method in api.OPERATIONS}
+    documented = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
+    assert documented == rules == {(f"/{path}", method) for path, method in api.OPERATIONS}
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
-def test_it_is_a_description_that_tools_can_read(document: Json) -> None:
+def test_document_is_valid_openapi(document: Json) -> None:
     assert schemathesis.openapi.from_dict(document).validate() is None
-    names = [one["operationId"] for methods in document["paths"].values() for one in methods.values()]
+    names = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
     assert len(names) == len(set(names))
 
 
-def test_only_who_may_view_gets_it(make_app: Any, agent: FakeAgent) -> None:
-    asked: list[str] = []
-    client = make_app(permission=lambda action: asked.append(action) or False).test_client()
+def test_document_needs_the_view_permission(make_app: Any, agent: FakeAgent) -> None:
+    checked_actions: list[str] = []
+    client = make_app(permission=lambda action: checked_actions.append(action) or False).test_client()
     answer = client.get(f"{PREFIX}/api/openapi.json")
     assert answer.status_code == 403
     assert answer.json["error"]["code"] == "not_allowed"
-    assert asked == ["view"]
+    assert checked_actions == ["view"]
 
 
 def fits(argument: Argument, value: object) -> bool:
@@ -112,14 +112,14 @@ def fits(argument: Argument, value: object) -> bool:
 
 
 @pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
-def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None:
-    """The web app takes nothing that the agent refuses by its form, as far as types and whether it must be there."""
+def test_documented_arguments_match_the_agents(path: str, document: Json) -> None:
+    """The document has the agent's required arguments, bounds and choices."""
     verb = api.OPERATIONS[path, "POST"].name
     table = VERBS[verb].arguments
     operation = document["paths"][f"/{path}"]["post"]
     body = operation["requestBody"]["content"]["application/json"]["schema"]
     assert set(body["properties"]) == set(table)
-    assert set(body["required"]) == {name for name, one in table.items() if one.required}
+    assert set(body["required"]) == {name for name, argument in table.items() if argument.required}
     assert (operation["x-permission"] == "administer") == VERBS[verb].changes
     for name, schema in body["properties"].items():
         lowest = schema.get("minimum")
@@ -143,12 +143,12 @@ def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None
             assert fits(table[name], value), (name, value)
 
 
-def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, document: Json) -> None:
+def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: FakeAgent, document: Json) -> None:
     schema = schemathesis.openapi.from_dict(document)
-    scene(agent)
+    reset_agent(agent)
     agent.phase = "holding"
     ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
-    told: list[tuple[str, Json | None]] = [
+    requests: list[tuple[str, Json | None]] = [
         ("take-over", {"by": "night manager"}),
         ("agent/restart", {"within_s": 20}),
         *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
@@ -192,16 +192,16 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("status", None),
         ("settings", None),
     ]
-    done = set()
-    for path, body in told:
+    covered = set()
+    for path, body in requests:
         url = f"{PREFIX}/api/{path}"
         answer = client.get(url) if body is None else client.post(url, json=body, headers=HEADERS)
         assert answer.status_code == 200, (path, answer.text)
         known = "data/quarantine/{row_id}" if path == "data/quarantine/1" else path
         method = "GET" if body is None else "POST"
-        done.add((known, method))
+        covered.add((known, method))
         schema[f"/{known}"][method].validate_response(_response(answer))
-    assert set(api.OPERATIONS) - done <= {("replace", "POST")}
+    assert set(api.OPERATIONS) - covered <= {("replace", "POST")}
 
 
 def _response(answer: Any) -> Any:
@@ -221,18 +221,18 @@ CHECKS = (
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
 @pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
-def test_no_request_gets_an_answer_that_it_does_not_describe(
+def test_generated_requests_get_only_documented_responses(
     make_app: Any, agent: FakeAgent, mode: str, permission: bool
 ) -> None:
-    may = [True]
-    app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: may[0])
-    scene(agent)
+    is_allowed = [True]
+    app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: is_allowed[0])
+    reset_agent(agent)
     schema = schemathesis.openapi.from_wsgi(f"{PREFIX}/api/openapi.json", app)
-    may[0] = permission
+    is_allowed[0] = permission
     checks = [getattr(schemathesis.checks, name) for name in CHECKS]
     tried = 0
-    for found in schema.get_all_operations():
-        operation = found.ok()
+    for parsed in schema.get_all_operations():
+        operation = parsed.ok()
         generation = getattr(schemathesis.GenerationMode, mode)
 
         @settings(
@@ -244,7 +244,7 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
             suppress_health_check=list(HealthCheck),
         )
         @given(case=operation.as_strategy(generation_mode=generation))
-        def ask(case: Any) -> None:
+        def send_case(case: Any) -> None:
             nonlocal tried
             tried += 1
             before = len(agent.calls)
@@ -254,21 +254,22 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
                 assert response.status_code == 403 or (response.status_code == 404 and "{" in case.path)
                 assert len(agent.calls) == before
             elif len(agent.calls) > before:
-                scene(agent)
+                reset_agent(agent)
 
         try:
-            ask()
-        except Unsatisfiable:  # there is nothing that could be wrong with a request that has no arguments
+            send_case()
+        except Unsatisfiable:  # a request without arguments has no invalid form
             assert mode == "NEGATIVE"
             assert not operation.body
     assert tried >= len(api.OPERATIONS) / 2
 
 
-def test_what_another_sites_page_can_send_changes_nothing(client: Any, agent: FakeAgent) -> None:
-    scene(agent)
+def test_cross_site_requests_are_refused(client: Any, agent: FakeAgent) -> None:
+    reset_agent(agent)
     for path, method in api.OPERATIONS:
         if method == "POST":
             for options in ({"json": {}}, {"data": "{}", "content_type": "text/plain", "headers": HEADERS}):
                 answer = client.post(f"{PREFIX}/api/{path}", **options)
-                assert answer.status_code == 403 and json.loads(answer.data)["error"]["remedy"], path
+                assert answer.status_code == 403, path
+                assert json.loads(answer.data)["error"]["remedy"], path
     assert agent.calls == []

@@ -19,7 +19,7 @@ MOST = 640 * 1024
 
 
 @BOTH
-def test_relayed_as_it_is(make_app: Any, agent: FakeAgent, verb: str) -> None:
+def test_message_is_relayed_unchanged(make_app: Any, agent: FakeAgent, verb: str) -> None:
     message = bytes(range(256)) * 4
     answer = (
         make_app(permission=lambda action: False)
@@ -32,7 +32,7 @@ def test_relayed_as_it_is(make_app: Any, agent: FakeAgent, verb: str) -> None:
 
 
 @BOTH
-def test_the_longest_message(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_message_of_maximum_size_is_relayed(client: Any, agent: FakeAgent, verb: str) -> None:
     assert client.post(f"{PREFIX}/{verb}", data=b"x" * MOST, content_type=TYPE).status_code == 200
 
 
@@ -46,7 +46,7 @@ def test_the_longest_message(client: Any, agent: FakeAgent, verb: str) -> None:
         ({"data": b"", "content_type": TYPE}, 400),
     ],
 )
-def test_what_is_refused(client: Any, agent: FakeAgent, verb: str, options: Any, code: int) -> None:
+def test_invalid_requests_are_refused(client: Any, agent: FakeAgent, verb: str, options: Any, code: int) -> None:
     answer = client.post(f"{PREFIX}/{verb}", **options)
     assert (answer.status_code, answer.data) == (code, b"")
     assert agent.calls == []
@@ -66,7 +66,7 @@ def test_a_body_of_unstated_length_is_bounded_too(client: Any, agent: FakeAgent,
 
 
 @BOTH
-def test_reading_is_not_offered(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_get_is_not_allowed(client: Any, agent: FakeAgent, verb: str) -> None:
     assert client.get(f"{PREFIX}/{verb}").status_code == 405
 
 
@@ -81,13 +81,13 @@ def test_reading_is_not_offered(client: Any, agent: FakeAgent, verb: str) -> Non
         (ChecksFailed([Finding("x", "a secret finding", "Mend it.")]), 422),
     ],
 )
-def test_refusals_say_nothing(client: Any, agent: FakeAgent, verb: str, error: Any, code: int) -> None:
+def test_refusals_have_an_empty_body(client: Any, agent: FakeAgent, verb: str, error: Any, code: int) -> None:
     agent.refusals[verb] = error
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (code, b"")
 
 
 @BOTH
-def test_agent_absent(client: Any, verb: str) -> None:
+def test_relay_fails_without_the_agent(client: Any, verb: str) -> None:
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (503, b"")

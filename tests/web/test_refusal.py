@@ -1,4 +1,4 @@
-"""A write that the guard refused on the passive gateway: what the host's users see of it."""
+"""The response to a write that the write fence refused on the passive gateway."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ GUARD = "This gateway is not the active one: public.voucher is shared data and c
 
 
 class DriverError(Exception):
-    """As psycopg raises them."""
+    """An error as psycopg raises it."""
 
     def __init__(self, message: str, sqlstate: str = "25006") -> None:
         super().__init__(message)
@@ -28,7 +28,7 @@ class DriverError(Exception):
 
 
 class OldDriverError(Exception):
-    """As psycopg2 raises them."""
+    """An error as psycopg2 raises it."""
 
     pgcode = "25006"
 
@@ -93,7 +93,9 @@ def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
 
 @pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
 @pytest.mark.parametrize("propagate", [False, True])
-def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, where: str, propagate: bool) -> None:
+def test_refusal_that_bypasses_error_handlers_gets_the_page(
+    app: Flask, agent: FakeAgent, where: str, propagate: bool
+) -> None:
     app.config["PROPAGATE_EXCEPTIONS"] = propagate
 
     def view() -> str:
@@ -131,32 +133,32 @@ def test_a_late_refusal_has_the_hosts_headers(make_app: Callable[..., Flask], ag
     assert answer.content_length == len(answer.data)
 
 
-def test_the_host_hears_of_a_refused_write(app: Flask, agent: FakeAgent) -> None:
+def test_refused_write_sends_a_signal(app: Flask, agent: FakeAgent) -> None:
     stands_by(agent)
-    heard: list[tuple[object, object]] = []
+    received: list[tuple[object, object]] = []
 
-    def note(sender: object, active: object) -> None:
-        heard.append((sender, active))
+    def record_signal(sender: object, active: object) -> None:
+        received.append((sender, active))
 
-    with signals.write_refused.connected_to(note):
+    with signals.write_refused.connected_to(record_signal):
         host(app, refused()).post("/voucher")
-    assert heard == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
+    assert received == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
 
 
-def test_without_the_agent_it_is_said_without_a_link(app: Flask) -> None:
+def test_page_has_no_link_without_the_agent(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
     assert answer.status_code == 409
     assert "This gateway is passive" in answer.text
     assert "http://" not in answer.text
 
 
-def test_on_the_active_gateway_nobody_is_sent_elsewhere(app: Flask, formed: FakeAgent) -> None:
+def test_page_has_no_link_on_the_active_gateway(app: Flask, formed: FakeAgent) -> None:
     text = host(app, refused()).post("/voucher").text
     assert "Wait a few seconds" in text
     assert "http://" not in text
 
 
-def test_what_the_guard_refused_is_told_from_other_errors() -> None:
+def test_write_fence_errors_are_distinguished_from_other_errors() -> None:
     assert is_refusal(refused())
     assert is_refusal(DriverError(GUARD))
     assert is_refusal(OldDriverError(GUARD))
@@ -173,8 +175,8 @@ def test_psycopgs_own_error_is_handled(app: Flask, agent: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("kind", [None, Exception, SQLAlchemyError])
-def test_other_errors_go_where_they_went(make_app: Callable[..., Flask], kind: Any) -> None:
-    """To the host's handler of a wider class, in its own words; without one they stay an internal error."""
+def test_other_database_errors_reach_the_hosts_handler(make_app: Callable[..., Flask], kind: Any) -> None:
+    """Without a handler of the host's, they stay an internal server error."""
     app = make_app()
     if kind is not None:
         app.register_error_handler(kind, lambda error: (f"the host's: {type(error).__name__}", 418))
@@ -185,7 +187,7 @@ def test_other_errors_go_where_they_went(make_app: Callable[..., Flask], kind: A
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_the_hosts_own_handler_stays(tmp_path: Any, agent: FakeAgent, when: str) -> None:
+def test_hosts_own_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
     stands_by(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True)

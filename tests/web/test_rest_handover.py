@@ -73,13 +73,13 @@ def test_an_early_answer_lists_the_ignored_keys(
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
-def test_an_alias_moves_too(client: Any, formed: FakeAgent) -> None:
+def test_request_to_an_alias_is_answered_early(client: Any, formed: FakeAgent) -> None:
     formed.settings = {**cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
     assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
 
 
 @pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])
-def test_the_agent_answers_what_moves_nothing(client: Any, formed: FakeAgent, body: Json) -> None:
+def test_request_that_moves_no_address_gets_the_agents_reply(client: Any, formed: FakeAgent, body: Json) -> None:
     assert send(client, formed, "maintenance", body) != 202
 
 

@@ -109,7 +109,7 @@ def test_a_stored_login_can_still_be_revoked(gateway: Gateway) -> None:
 
 
 @pytest.mark.parametrize("then", ["takeover", "expiry"])
-def test_a_logout_on_the_passive_gateway_lasts(gateway: Gateway, then: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logout_on_the_passive_gateway_persists(gateway: Gateway, then: str, monkeypatch: pytest.MonkeyPatch) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -134,7 +134,7 @@ def test_an_expired_session_does_not_hinder_a_new_login(gateway: Gateway) -> Non
 
 
 @pytest.mark.parametrize("cookie", ["nonsense", "é", "of another key"])
-def test_a_cookie_that_was_not_made_here_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
+def test_forged_cookie_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
     gateway.active = False
     client = gateway.app.test_client()
     client.get("/login?name=anna")
@@ -146,7 +146,7 @@ def test_a_cookie_that_was_not_made_here_logs_nobody_in(gateway: Gateway, cookie
     assert client.get_cookie(PENDING) is None
 
 
-def test_changes_that_fit_no_cookie_are_refused_in_words(gateway: Gateway) -> None:
+def test_changes_too_large_for_a_cookie_get_the_refusal_page(gateway: Gateway) -> None:
     gateway.active = False
     gateway.app.config["PROPAGATE_EXCEPTIONS"] = False
     assert gateway.app.test_client().get(f"/login?name={'a' * 4000}").status_code == 409

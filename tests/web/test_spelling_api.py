@@ -16,7 +16,7 @@ def post(client: FlaskClient, path: str, **body: Any) -> Any:
     return client.post(f"{PREFIX}/api/{path}", json=body, headers={"X-HSMX-Cluster": "1"})
 
 
-def test_a_list(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
+def test_alias_list_is_imported(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert post(viewer, "aliases", lines=TABLE).status_code == 403
     assert post(client, "aliases", lines=TABLE, dry_run=True).json["aliases"] == [{**row, "line": 3} for row in ROWS]
@@ -25,7 +25,7 @@ def test_a_list(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
     assert held(formed)["aliases"] == ROWS
 
 
-def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
+def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeAgent) -> None:
     wanted = cluster_settings()
     wanted["advanced"]["heartbeat_ms"] = "200ms"
     wanted["aliases"] = [
@@ -43,7 +43,7 @@ def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
     assert "Two interfaces" in finding["text"]
 
 
-def test_a_range_in_the_settings(client: FlaskClient, formed: FakeAgent) -> None:
+def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAgent) -> None:
     wanted = {**cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
     assert held(formed)["aliases"] == ROWS
@@ -51,6 +51,6 @@ def test_a_range_in_the_settings(client: FlaskClient, formed: FakeAgent) -> None
     assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
 
 
-def test_a_time_with_a_unit(client: FlaskClient, formed: FakeAgent) -> None:
+def test_time_with_a_unit_is_converted(client: FlaskClient, formed: FakeAgent) -> None:
     assert post(client, "maintenance", on=True, duration_s="5min").status_code == 200
     assert ("maintenance", {"on": True, "duration_s": 300}) in formed.calls

@@ -39,7 +39,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarni
 @pytest.fixture(autouse=True)
 def last_good(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AppConfig:
     monkeypatch.setenv("HSMX_CLUSTER_STATE_DIR", str(tmp_path))
-    for module in (host_app, agent_cli):  # a test may stand still for seconds
+    for module in (host_app, agent_cli):  # a loaded machine may stall a test for seconds
         monkeypatch.setattr(module, "APP_TIMEOUT_S", 120)
     agent = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "last good", database_url=URL)
     config = AppConfig(agent, {"FIRMWARE_MODE": "saved"})
@@ -71,7 +71,7 @@ def hsmx_cluster(*arguments: str) -> Result:
 def start(
     monkeypatch: pytest.MonkeyPatch,
 ) -> Callable[[Callable[[], Flask]], tuple[AgentConfig, Launch, dict[str, str]]]:
-    """Return what runs ``flask cluster agent`` up to the exec, and returns what the agent would get."""
+    """Return a function that runs ``flask cluster agent`` up to the exec, and returns the agent's input."""
 
     def start(create_app: Callable[[], Flask]) -> tuple[AgentConfig, Launch, dict[str, str]]:
         environment: dict[str, str] = {}
@@ -141,7 +141,7 @@ def test_the_agent_does_not_start_from_a_file_that_others_may_write(tmp_path: Pa
     assert "The app cannot be loaded: KeyError" in result.stderr
 
 
-def test_a_cause_has_no_password_and_no_values(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_text_has_no_password_and_no_row_values(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MAIL_PASSWORD", "from-the-environment")
     error = OperationalError("SELECT %s", ("a value",), Exception(f"{URL} and from-the-environment fail\nline 2"))
     assert host_app.describe_failure(error).cause == (
@@ -156,10 +156,10 @@ def test_a_refused_login_names_the_step_that_allows_it() -> None:
     assert "pg_ident.conf" in flask(create_app, "agent", "install").stderr
 
 
-@pytest.mark.parametrize("run", [hsmx_cluster, lambda *words: flask(broken, *words)], ids=["console", "flask"])
-@pytest.mark.parametrize("words", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
-def test_a_command_works_without_the_app(formed: FakeAgent, run: Any, words: str) -> None:
-    result = run(*words.split(), "--json")
+@pytest.mark.parametrize("run", [hsmx_cluster, lambda *command: flask(broken, *command)], ids=["console", "flask"])
+@pytest.mark.parametrize("command", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
+def test_a_command_works_without_the_app(formed: FakeAgent, run: Any, command: str) -> None:
+    result = run(*command.split(), "--json")
     assert result.exit_code == 0, result.output
     assert json.loads(result.stdout)
     assert ("KeyError: 'FIRMWARE_KEY'" in result.stderr) == (run is not hsmx_cluster)
@@ -178,10 +178,10 @@ def test_a_command_needs_only_the_socket(formed: FakeAgent, tmp_path: Path) -> N
     assert LAST_GOOD in hsmx_cluster("check").stderr
 
 
-@pytest.mark.parametrize("words", ["coverage", "agent install", "watch --once"])
-def test_a_command_that_needs_the_app_says_so(words: str) -> None:
-    assert f"Run it as: flask cluster {words}" in hsmx_cluster(*words.split()).stderr
-    assert "Error: The app cannot be loaded" in flask(broken, *words.split()).stderr
+@pytest.mark.parametrize("command", ["coverage", "agent install", "watch --once"])
+def test_a_command_that_needs_the_app_says_so(command: str) -> None:
+    assert f"Run it as: flask cluster {command}" in hsmx_cluster(*command.split()).stderr
+    assert "Error: The app cannot be loaded" in flask(broken, *command.split()).stderr
 
 
 def test_unprepare_finds_the_database_without_the_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""The agent's unit as it is installed, and what an older one lacks."""
+"""Installing the agent's systemd unit, and checking an installed one."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_the_unit_has_this_machines_paths_and_is_otherwise_the_shipped_one() -> 
     assert list(unit.differences(text)) == []
 
 
-def test_the_unit_of_a_firmware_in_a_home_with_odd_names() -> None:
+def test_unit_quotes_odd_paths_in_a_home_directory() -> None:
     site = unit.Site(
         "/home/max 100%/app.py",
         ("/home/max 100%/bin/flask",),
@@ -49,13 +49,13 @@ def test_the_unit_of_a_firmware_in_a_home_with_odd_names() -> None:
         environment_files=("/etc/env",),
         writes=("/srv/a b",),
     )
-    found = unit.read(unit.render(site))
-    assert found["ExecStart"] == ['"/home/max 100%%/bin/flask" cluster agent']
-    assert found["Environment"] == ['"FLASK_APP=/home/max 100%%/app.py"']
-    assert found["ProtectHome"] == ["read-only"]
-    assert "StateDirectory" not in found
-    assert found["ReadWritePaths"] == ["/srv/state", '"-/srv/a b"']
-    assert found["EnvironmentFile"] == ["/etc/env"]
+    settings = unit.read(unit.render(site))
+    assert settings["ExecStart"] == ['"/home/max 100%%/bin/flask" cluster agent']
+    assert settings["Environment"] == ['"FLASK_APP=/home/max 100%%/app.py"']
+    assert settings["ProtectHome"] == ["read-only"]
+    assert "StateDirectory" not in settings
+    assert settings["ReadWritePaths"] == ["/srv/state", '"-/srv/a b"']
+    assert settings["EnvironmentFile"] == ["/etc/env"]
 
 
 #: As 0.1 had people write it.
@@ -78,33 +78,33 @@ def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
     assert machine.site_of(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
     unit.INSTALLED.parent.mkdir(parents=True)
     unit.INSTALLED.write_text(BY_HAND)
-    stated = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
+    configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     for _ in range(2):
-        text = unit.render(machine.site_of(stated, "x:app", []))
-        found = unit.read(text)
+        text = unit.render(machine.site_of(configured, "x:app", []))
+        settings = unit.read(text)
         former = unit.read(BY_HAND)
-        assert found.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]  # the last one counts
-        assert found.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
-        assert {key: found[key] for key in former if key in found and key != "ExecStart"} == {
+        assert settings.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]  # the last one counts
+        assert settings.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
+        assert {key: settings[key] for key in former if key in settings and key != "ExecStart"} == {
             key: value for key, value in former.items() if key not in ("Environment", "ReadWritePaths", "ExecStart")
         }
-        assert found["CapabilityBoundingSet"] == found["AmbientCapabilities"]
+        assert settings["CapabilityBoundingSet"] == settings["AmbientCapabilities"]
         assert list(unit.differences(text)) == []
         unit.INSTALLED.write_text(text)
 
 
-def test_a_site_with_a_user_of_its_own_for_the_agent_keeps_it(root: Path) -> None:
+def test_custom_agent_user_is_kept(root: Path) -> None:
     machine.POLKIT.parent.mkdir(parents=True)
     machine.POLKIT.write_text("by hand")
     run = mock.Mock(return_value="")
-    setup = machine.Installer(config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}]), run)
-    setup.install(unit.Site("x:app", ("flask",), former=BY_HAND))
+    installer = machine.Installer(config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}]), run)
+    installer.install(unit.Site("x:app", ("flask",), former=BY_HAND))
     assert "useradd" not in [call.args[0] for call in run.call_args_list]
     assert 'subject.user == "gateway"' in machine.POLKIT.read_text()
     assert machine.POLKIT.with_name(f"{machine.POLKIT.name}.before").read_text() == "by hand"
 
 
-def test_what_the_released_unit_lacks_is_named() -> None:
+def test_settings_missing_from_the_released_unit_are_reported() -> None:
     old = unit.SHIPPED.read_text().replace("ProtectHome=tmpfs", "ProtectHome=yes").replace("KillMode=mixed\n", "")
     assert {key for key, _present, _wanted in unit.differences(old)} == {"KillMode"}
     # A drop-in comes behind the unit: the last setting counts, and sets add up.
@@ -114,7 +114,7 @@ def test_what_the_released_unit_lacks_is_named() -> None:
     assert [key for key, *_ in unit.differences(more + "AmbientCapabilities=\n")] == ["AmbientCapabilities"]
 
 
-def test_only_with_the_drop_in_pppd_may_become_root() -> None:
+def test_setuid_is_allowed_only_with_the_pppoe_drop_in() -> None:
     text = unit.render(SITE)
     assert unit.forbids_setuid(text)
     assert not unit.forbids_setuid(f"{text}\n{machine.PPPOE_TEXT}")
@@ -133,13 +133,13 @@ def test_only_with_the_drop_in_pppd_may_become_root() -> None:
     ],
 )
 def test_the_app_is_found_from_any_directory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str | None, found: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str | None, expected: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
     for name in ("firmware.py", "app.py", "pack/web.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
-    assert machine.app_path(given) == found.format(here=tmp_path)
+    assert machine.app_path(given) == settings.format(host=tmp_path)
 
 
 @pytest.fixture
@@ -164,11 +164,11 @@ def config(**more: object) -> Config:
     return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", **more})
 
 
-def test_install_twice_and_take_it_back(root: Path) -> None:
+def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
     run = mock.Mock(return_value="")
-    stated = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}])
-    setup = machine.Installer(stated, run)
-    setup.install(SITE)
+    configured = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}])
+    installer = machine.Installer(configured, run)
+    installer.install(SITE)
     commands = [call.args for call in run.call_args_list]
     assert commands[0][:2] == ("useradd", "--system")
     assert commands[0][-1] == "hsmx-cluster"
@@ -178,30 +178,30 @@ def test_install_twice_and_take_it_back(root: Path) -> None:
     assert '["kea.service"]' in machine.POLKIT.read_text()
 
     unit.INSTALLED.write_text("an older one")
-    again = machine.Installer(stated, run)
+    again = machine.Installer(configured, run)
     again.install(SITE)
     assert again.renewed
     assert unit.INSTALLED.with_name(f"{unit.NAME}.before").read_text() == "an older one"
 
-    gone = machine.Installer(stated, run)
+    gone = machine.Installer(configured, run)
     gone.uninstall()
     assert [path for path in root.rglob("*") if path.is_file()] == []
 
 
 def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """usermod gives a user that has processes another shell, but no other home."""
-    stated = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
+    configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     user = mock.Mock(pw_dir="/var/lib/hsmx-cluster", pw_shell="/usr/sbin/nologin")
     monkeypatch.setattr(machine.pwd, "getpwnam", lambda _name: user)
     run = mock.Mock(return_value="")
-    machine.Installer(stated, run).install(SITE)
+    machine.Installer(configured, run).install(SITE)
     assert run.call_args_list[0].args == ("usermod", "--shell", "/bin/sh", "hsmx-cluster")
     user.pw_dir = "/home/hsmx-cluster"  # as version 0.1 had it made
     with pytest.raises(RequestRefused, match="impossible while the agent is running"):
-        machine.Installer(stated, run).install(SITE)
+        machine.Installer(configured, run).install(SITE)
 
 
-def test_a_state_directory_elsewhere_is_made_for_the_agent(root: Path) -> None:
+def test_custom_state_directory_is_created(root: Path) -> None:
     """systemd makes only those that ``StateDirectory=`` names."""
     me = pwd.getpwuid(os.getuid()).pw_name
     mine = grp.getgrgid(os.getgid()).gr_name
@@ -209,14 +209,14 @@ def test_a_state_directory_elsewhere_is_made_for_the_agent(root: Path) -> None:
     state_dir = root / "lib/firmware/cluster"
     run = mock.Mock(side_effect=lambda *command, **_: nftables.run(*command) if command[0] == "install" else "")
     for changed in (True, False):
-        setup = machine.Installer(config(), run)
-        setup.install(unit.Site("x:app", ("flask",), str(state_dir), former=former))
-        assert (str(state_dir) in [change.what for change in setup.changes]) is changed
+        installer = machine.Installer(config(), run)
+        installer.install(unit.Site("x:app", ("flask",), str(state_dir), former=former))
+        assert (str(state_dir) in [change.what for change in installer.changes]) is changed
         assert state_dir.stat().st_mode & 0o777 == 0o750
         assert state_dir.owner() == me
 
 
-def test_purging_takes_the_state_and_its_memory(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_purge_removes_state_and_shared_memory_directories(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "SHARED_MEMORY", root / "shm")
     state_dir = root / "state"
     memory = root / "shm/gateway"
@@ -238,21 +238,21 @@ def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
     store = NodeStore(state_dir / "node.sqlite")
     store.save_revision_state(RevisionState(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
     store.close()
-    setup = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value=""))
+    installer = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value=""))
     with pytest.raises(RequestRefused, match="still in a cluster"):
-        setup.uninstall(purge=True)
-    assert setup.changes == []
-    setup.uninstall()
+        installer.uninstall(purge=True)
+    assert installer.changes == []
+    installer.uninstall()
     assert state_dir.exists()
-    setup.uninstall(purge=True, force=True)
+    installer.uninstall(purge=True, force=True)
     assert not state_dir.exists()
 
     NodeStore(state_dir / "node.sqlite").close()
-    setup.uninstall(purge=True)  # it has left
+    installer.uninstall(purge=True)  # it has left
     assert not state_dir.exists()
 
 
-def test_what_cannot_be_installed_is_told(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_installation_errors_are_reported(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = mock.Mock(return_value="")
     with pytest.raises(RequestRefused, match="pppd is not installed"):
         machine.Installer(config(), run).install(SITE, pppoe=True)
@@ -263,7 +263,7 @@ def test_what_cannot_be_installed_is_told(root: Path, monkeypatch: pytest.Monkey
         machine.Installer(config(), run).install(SITE)
 
 
-def test_the_checks_name_steps_of_the_page() -> None:
+def test_check_titles_match_the_installation_page() -> None:
     headings = [line.removeprefix("### ") for line in _page("installation.md").splitlines() if line.startswith("### ")]
     titles = [title for title, _text, _look in checks.STEPS.values()]
     assert [heading for heading in headings if heading in titles] == titles
@@ -280,16 +280,16 @@ def test_the_checks_name_steps_of_the_page() -> None:
         ("flask", True),
     ],
 )
-def test_versions_of_packages(requirement: str, good: bool) -> None:
-    assert (list(checks._check_package(requirement)) == []) is good
+def test_package_versions_are_checked_against_requirements(requirement: str, is_supported: bool) -> None:
+    assert (list(checks._check_package(requirement)) == []) is is_supported
 
 
 @pytest.mark.parametrize(
     ("uids", "status", "found"),
     [((), 200, []), ((0,), 200, ["web_root"]), ((), 503, ["web_agent"])],
 )
-def test_the_web_app_may_run_as_whoever_reaches_the_agent(uids: tuple[int, ...], status: int, found: list[str]) -> None:
-    """Root and the agent's own user do without being named."""
+def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...], status: int, keys: list[str]) -> None:
+    """Root and the agent's own user need not be listed."""
 
     class Web(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
@@ -299,20 +299,20 @@ def test_the_web_app_may_run_as_whoever_reaches_the_agent(uids: tuple[int, ...],
 
     with HTTPServer(("127.0.0.1", 0), Web) as server:
         Thread(target=server.handle_request, daemon=True).start()
-        stated = AgentConfig("/none", "/none/agent.sock", "1", http_port=server.server_port, allowed_uids=uids)
-        findings = checks.check_web(checks.Machine(stated))
-    assert [one.key for one in findings] == found
-    assert all(one.blocking is (one.key == "web_agent") for one in findings)
+        configured = AgentConfig("/none", "/none/agent.sock", "1", http_port=server.server_port, allowed_uids=uids)
+        findings = checks.check_web(checks.Machine(configured))
+    assert [finding.key for finding in findings] == keys
+    assert all(finding.blocking is (finding.key == "web_agent") for finding in findings)
 
 
 @pytest.mark.parametrize(("service", "missing"), [({"unit": "kea.service"}, True), ({"run": ["/bin/dhcpd"]}, False)])
-def test_a_rule_of_polkit_is_asked_for_by_units_of_services(root: Path, service: dict[str, Any], missing: bool) -> None:
-    stated = ServicesConfig((service_from({"name": "DHCP", **service}),)).to_json()
-    for text in (stated, json.dumps(json.loads(stated), separators=(",", ":"))):
-        found = checks._check_service_rights(
+def test_polkit_rule_is_required_only_for_systemd_services(root: Path, service: dict[str, Any], missing: bool) -> None:
+    configured = ServicesConfig((service_from({"name": "DHCP", **service}),)).to_json()
+    for text in (configured, json.dumps(json.loads(configured), separators=(",", ":"))):
+        findings = checks._check_service_rights(
             checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text))
         )
-        assert ("polkit" in [one.key for one in found]) is missing
+        assert ("polkit" in [finding.key for finding in findings]) is missing
 
 
 @pytest.mark.parametrize(
@@ -330,8 +330,8 @@ def test_units_need_polkitd_and_a_rule_that_lists_them(
     machine.Installer(installed, mock.Mock(return_value="")).install(SITE)
     monkeypatch.setattr(checks.shutil, "which", lambda *_arguments, **_options: pkaction)
     services = ServicesConfig((service_from({"name": "DHCP", "unit": "kea.service"}),)).to_json()
-    here = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
-    assert [finding.key for finding in checks._check_service_rights(here)] == keys
+    host = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
+    assert [finding.key for finding in checks._check_service_rights(host)] == keys
 
 
 def test_an_upgrade_renews_the_peer_file_of_pppd(root: Path) -> None:
@@ -346,10 +346,10 @@ def test_systemd_understands_the_unit(tmp_path: Path) -> None:
     text = unit.render(unit.Site("/x.py", ("/bin/true",))).replace("User=hsmx-cluster", "User=root")
     (tmp_path / unit.NAME).write_text(text.replace("Group=hsmx-cluster", "Group=root") + machine.PPPOE_TEXT)
     try:
-        done = verify(["systemd-analyze", "verify", str(tmp_path / unit.NAME)], capture_output=True, text=True)
+        process = verify(["systemd-analyze", "verify", str(tmp_path / unit.NAME)], capture_output=True, text=True)
     except FileNotFoundError:
         pytest.skip("there is no systemd-analyze")
-    assert unit.NAME not in done.stderr, done.stderr
+    assert unit.NAME not in process.stderr, process.stderr
 
 
 def _page(name: str) -> str:
@@ -357,18 +357,18 @@ def _page(name: str) -> str:
 
 
 def _bash(text: str, programs: Path) -> str:
-    done = subprocess.run(
+    process = subprocess.run(
         ["/bin/bash", "-c", text],
         capture_output=True,
         text=True,
         timeout=300,
         env={"PATH": f"{programs}:/usr/bin:/bin"},
     )
-    return done.stdout
+    return process.stdout
 
 
-def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
-    """Its manual had people write the app and the path of ``flask`` into the unit, and nowhere else."""
+def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None:
+    """With version 0.1, only the unit names the app and the path of ``flask``."""
     block = _page("upgrading.md").split("## Upgrading from 0.1\n")[1].split("```")[1].removeprefix("sh\n")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
     (tmp_path / "venv").mkdir()
@@ -378,7 +378,7 @@ def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path:
     assert _bash(block.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
 
 
-def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
+def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Path) -> None:
     waits = [
         line for line in _page("upgrading.md").splitlines() if line.startswith("until flask cluster maintenance on |")
     ]

@@ -26,7 +26,7 @@ def saved(tmp_path: Path) -> AppConfig:
     return config
 
 
-def test_a_saved_configuration_is_whole_and_private(saved: AppConfig, tmp_path: Path) -> None:
+def test_saved_configuration_is_complete_and_private(saved: AppConfig, tmp_path: Path) -> None:
     assert read_saved(tmp_path) == saved
     assert stat.S_IMODE((tmp_path / LAST_GOOD).stat().st_mode) == 0o600
     assert "secret" not in repr(saved)
@@ -40,7 +40,7 @@ def test_an_unchanged_configuration_is_not_written_again(saved: AppConfig, tmp_p
 
 @pytest.mark.usefixtures("saved")
 @pytest.mark.parametrize(("name", "mode"), [(LAST_GOOD, 0o620), (LAST_GOOD, 0o602), (".", 0o770), (".", 0o707)])
-def test_what_others_may_write_is_ignored(
+def test_file_writable_by_others_is_ignored(
     tmp_path: Path, name: str, mode: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / name).chmod(mode)
@@ -91,7 +91,7 @@ def test_a_failed_write_is_only_logged(saved: AppConfig, tmp_path: Path, caplog:
     assert "cannot be written" in caplog.text
 
 
-def test_the_next_configuration_serves_for_one_start(saved: AppConfig, tmp_path: Path) -> None:
+def test_next_configuration_is_used_for_one_start_only(saved: AppConfig, tmp_path: Path) -> None:
     saved.save(NEXT)
     assert take_next(tmp_path) == saved
     assert take_next(tmp_path) is None

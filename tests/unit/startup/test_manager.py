@@ -1,4 +1,4 @@
-"""An agent that started without the app: it says why, tries again, and takes the app's configuration."""
+"""An agent that started without the app: it raises an alarm, retries, and adopts the app's configuration."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ sys.exit(3)
 
 @dataclass
 class Agent:
-    """The manager, and what it sees of its agent."""
+    """The manager with a fake agent."""
 
     directory: Path
     now: float = 0.0
@@ -42,14 +42,14 @@ class Agent:
         self.changed = AppConfig(replace(self.running.agent, firmware_version="2"))
         self.report = self.directory / "report"
         launch = Launch((sys.executable, "-S", "-c", LOADER, str(self.report)), {}, {}, Failure("KeyError: 'a'"))
-        self.manager = StartupManager(launch, self.running, self.restart, self.situation, lambda: self.now)
+        self.manager = StartupManager(launch, self.running, self.restart, self.get_summary, lambda: self.now)
 
     def restart(self) -> None:
         if self.refusal:
             raise self.refusal
         self.restarts += 1
 
-    def situation(self) -> dict[str, dict[str, str]]:
+    def get_summary(self) -> dict[str, dict[str, str]]:
         return {"node": {"role": "active"}, "peer": {"role": self.peer_role}}
 
     def attempt(self, report: Report | None = None) -> None:
@@ -88,7 +88,7 @@ def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Agent) -> None:
     assert "ended with status 3" in agent.alarms()["app_not_loaded"]
 
 
-def test_attempts_become_rarer_up_to_a_limit(agent: Agent) -> None:
+def test_retry_interval_grows_up_to_a_limit(agent: Agent) -> None:
     intervals = []
     for _ in range(5):
         agent.attempt(Report(failure=Failure("broken")))
@@ -117,7 +117,9 @@ def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent)
 
 
 @pytest.mark.parametrize("systemd", [True, False])
-def test_a_changed_app_is_left_to_the_next_agent(agent: Agent, systemd: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changed_configuration_is_passed_to_the_next_agent(
+    agent: Agent, systemd: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     started = []
     monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
     monkeypatch.setattr(os, "environ", {"NOTIFY_SOCKET": ""} if systemd else {})
@@ -129,7 +131,7 @@ def test_a_changed_app_is_left_to_the_next_agent(agent: Agent, systemd: bool, mo
     assert started == ([] if systemd else [sys.executable])
 
 
-def test_the_restart_waits_while_it_could_cost_the_addresses(agent: Agent) -> None:
+def test_restart_waits_while_the_addresses_could_be_lost(agent: Agent) -> None:
     agent.peer_role = "unknown"
     agent.attempt(Report(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]
