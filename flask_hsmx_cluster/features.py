@@ -8,6 +8,7 @@ Each process loads one file of each feature that has it:
 - ``rest.py``, in the web app, adds to the REST API what the declarations cannot say.
 - ``cli.py``, on the command line, declares commands.
 - ``participant.py``, in the services worker, follows the role.
+- ``titles.py``, in the web app and on the command line, gives its events and alarms a title.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ FEATURES = (
 )
 
 
-def load(part: Literal["api", "agent", "web", "rest", "cli", "participant"]) -> list[ModuleType]:
+def load(part: Literal["api", "agent", "web", "rest", "cli", "participant", "titles"]) -> list[ModuleType]:
     """Import one file of each feature that has it, and return the modules in the order of the features."""
     names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
     return [import_module(name) for name in names if find_spec(name)]

@@ -1,4 +1,4 @@
-"""Records the requests of a released version, with their replies, while that version's own tests run::
+"""Records the requests of a released version, with the peer's replies, while that version's own tests run::
 
     python -m tests.upgrade.recorder VERSION tests/lab/test_cluster.py ...
 
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -51,12 +52,12 @@ def _tap(method, describe):
     setattr({owner}, method, tapped)
 """
 TAPS = {
-    "control": '_tap("_carry_out", lambda _, reply, verb, arguments: ("control", verb, arguments, reply))',
+    "control": '_tap("_carry_out", lambda _, reply, verb, arguments: ("control", verb, arguments, None))',
     "peer": """
 _tap("_carry_out", lambda _, reply, request, address: (
     "peer", _json.loads(request.payload)["verb"], _json.loads(request.payload)["arguments"], reply["result"]))""",
     "worker": """
-_tap("ask", lambda worker, reply, verb, timeout_s=0, **named: (worker.MODULE.split(".")[-1], verb, named, reply))
+_tap("ask", lambda worker, reply, verb, timeout_s=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))
 _tap("send", lambda worker, reply, verb, at=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))""",
 }
 
@@ -105,7 +106,7 @@ def record(version: str, tests: list[str]) -> None:
         environment = {**os.environ, "PYTHONPATH": directory}
         subprocess.run([sys.executable, "-m", "pytest", "-q", "--tb=line", *tests], cwd=source, env=environment)
         text = "".join(path.read_text() for path in (target, *records.iterdir()) if path.exists())
-        lines = text.replace(directory, "/opt/firmware").splitlines()
+        lines = re.sub(r"/tmp/[\w-]+", "/srv/lab", text.replace(sys.executable, "/usr/bin/python3")).splitlines()
     target.write_text("".join(f"{line}\n" for line in select_new_shapes(lines)))
 
 

@@ -25,15 +25,16 @@ def recorded_messages():
 
 
 def find_declaration(message):
-    """A worker's channel is named for its feature. The requests of the heartbeat loop are declared in the core."""
+    """A worker's channel is named for its feature. Several workers know a request of the same name."""
     channel = message["channel"]
-    candidates = [
-        declaration
+    candidates = {
+        declaration.__module__.split(".")[1]: declaration
         for declaration in declarations(CHANNELS.get(channel, WorkerRequest))
         if declaration.wire_name == message["verb"]
-    ]
-    by_folder = {declaration.__module__.split(".")[1]: declaration for declaration in candidates}
-    return candidates[0] if channel in CHANNELS else by_folder.get(channel) or by_folder["core"]
+    }
+    if len(candidates) == 1:
+        return candidates.popitem()[1]
+    return candidates.get(channel) or candidates["core"]
 
 
 def contains(written, recorded):
@@ -45,7 +46,7 @@ def contains(written, recorded):
     return written == recorded
 
 
-@pytest.mark.parametrize("message", recorded_messages())
+@pytest.mark.parametrize("message", list(recorded_messages()))
 def test_a_released_message_is_read_and_written_alike(message):
     request = find_declaration(message).from_json(message["arguments"])
     assert contains(request.to_json(), message["arguments"])
