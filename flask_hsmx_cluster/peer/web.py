@@ -11,6 +11,7 @@ from ..sentence import joined
 from ..settings import fields, rules
 from ..settings import model as settings
 from ..settings.api import GetSettings
+from ..settings.forms import SettingsForm
 from ..settings.web import preflight
 from ..translate import gettext as _
 from ..web import forms, handover
@@ -31,6 +32,7 @@ from .api import (
     ReplacePeer,
     ReplaceResult,
 )
+from .forms import JoinForm
 from .text import describe_departure
 
 
@@ -58,7 +60,7 @@ def create_page() -> Answer:
     ports = web_page.ports()
     proposal = proposed_port(ports)
     data = {"vip0": {"port": proposal.port}} if proposal else {}
-    return _create_page(forms.SettingsForm(formdata=None, data=data), ports)
+    return _create_page(SettingsForm(formdata=None, data=data), ports)
 
 
 @needs("administer")
@@ -68,7 +70,7 @@ def create() -> Answer:
     if current["formed"]:
         return redirect(url_for(".index"))
     ports = web_page.ports()
-    form = forms.SettingsForm()
+    form = SettingsForm()
     form.offer(ports, own_id=current["node_id"])
     if not form.validate_on_submit():
         return _create_page(form, ports, 422)
@@ -90,7 +92,7 @@ def create() -> Answer:
     return _pairing_page(pairing)
 
 
-def _create_page(form: forms.SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+def _create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     if not form.own_id:
         form.offer(ports, own_id=send(GetSettings())["node_id"])
     return page("create", form=form, ports=ports, proposal=proposed_port(ports), **extra), code
@@ -126,14 +128,14 @@ def join_page() -> Answer:
     """Ask for the other gateway's address and code."""
     if _is_formed():
         return redirect(url_for(".index"))
-    return _join_page(forms.JoinForm(formdata=None), web_page.ports())
+    return _join_page(JoinForm(formdata=None), web_page.ports())
 
 
 @needs("administer")
 def join() -> Answer:
     """Join the other gateway's cluster. The form's button first shows which data that replaces, if any is shared."""
     ports = web_page.ports()
-    form = forms.JoinForm()
+    form = JoinForm()
     form.offer(ports)
     if not form.validate_on_submit():
         return _join_page(form, ports, 422)
@@ -161,7 +163,7 @@ def join() -> Answer:
     return redirect(url_for(".index"), 303)
 
 
-def _confirmation_page(form: forms.JoinForm, preview: JoinPreview) -> Answer:
+def _confirmation_page(form: JoinForm, preview: JoinPreview) -> Answer:
     """Show both gateways' data. The page holds the pairing code, so it is not cached."""
     ends = (field for kind in form.ends() for field in form[kind].form)
     response = make_response(
@@ -178,7 +180,7 @@ def _confirmation_page(form: forms.JoinForm, preview: JoinPreview) -> Answer:
     return response
 
 
-def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+def _join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     form.offer(ports)
     return page("join", form=form, ports=ports, **extra), code
 

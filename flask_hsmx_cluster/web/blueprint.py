@@ -9,7 +9,7 @@ from jinja2 import FileSystemLoader
 
 from .. import features
 from ..errors import ClusterError
-from . import access, api, host_compatibility, monitoring, openapi, pending, relay
+from . import access, api, host_compatibility, monitoring, openapi, relay
 from .page import show_error
 from .template_names import template_names
 
@@ -27,7 +27,7 @@ def create_blueprint() -> Blueprint:
     blueprint.context_processor(template_names)
     features.load("api")
     features.load("titles")
-    for module in (*features.load("web"), pending, api, openapi, monitoring, relay):
+    for module in (*features.load("web"), api, openapi, monitoring, relay):
         module.register(blueprint)
     return blueprint
 

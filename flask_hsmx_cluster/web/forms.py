@@ -6,7 +6,6 @@ A form validates its fields; findings that span fields are attached afterwards. 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from importlib import import_module
 from typing import Any
 
 from flask import abort, current_app, request
@@ -125,11 +124,3 @@ class LeaveForm(BaseForm):
     """Leave the cluster; with ``force``, even if the peer is unreachable."""
 
     force = BooleanField()
-
-
-def __getattr__(name: str) -> Any:
-    """Temporary, until peer/web.py imports these forms from their features."""
-    if name not in ("SettingsForm", "JoinForm"):
-        raise AttributeError(name)
-    feature = "peer" if name == "JoinForm" else "settings"
-    return getattr(import_module(f"flask_hsmx_cluster.{feature}.forms"), name)

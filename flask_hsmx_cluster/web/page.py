@@ -8,7 +8,7 @@ from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
 from ..core.health.ports import PortJson
-from ..core.health.text import active_gateway, describe_unprobed
+from ..core.health.text import active_gateway
 from ..core.node.api import GetStatus, ListPorts
 from ..core.rpc.request import ControlRequest, Reply, unchecked_reply
 from ..core.web.masks import apply_masks, has_mask
@@ -109,28 +109,6 @@ def _confirm_lost_handover() -> list[tuple[str, str]]:
 def show_message(text: str, severity: Severity = "ok") -> None:
     """Show a translated text on the next page. Only ``ok`` gets a green tick."""
     flash(text, FLASH if severity == "ok" else f"{FLASH}-{severity}")
-
-
-def say_saved(answer: dict[str, Any], paired: bool) -> None:
-    """Flash the result of saving settings.
-
-    :param paired: this gateway has a peer.
-    """
-    if not paired:
-        show_message(_("Saved as revision %(n)s.", n=answer["revision"]))
-    elif answer["delivered"]:
-        show_message(_("Saved as revision %(n)s and in force on both gateways.", n=answer["revision"]))
-    else:
-        show_message(
-            _(
-                "Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
-                "automatically when it is back.",
-                n=answer["revision"],
-            ),
-            "warn",
-        )
-    if answer["unprobed"]:
-        show_message(describe_unprobed(answer["unprobed"]), "warn")
 
 
 def ports() -> list[PortJson]:

@@ -5,9 +5,9 @@ import itertools
 import pytest
 
 from flask_hsmx_cluster.agent import peer_maintenance
-from flask_hsmx_cluster.agent import status as agent_status
 from flask_hsmx_cluster.alarm_causes import CAUSES, fold
 from flask_hsmx_cluster.alarms import OUTLIVE_DELAY_S, CauseFilter
+from flask_hsmx_cluster.core.node import status as agent_status
 from flask_hsmx_cluster.linux.clock import boot_time_s
 
 RESTORED = ("database_restored", "peer_database_restored")

@@ -138,7 +138,7 @@ class FakeAgent(RehearsalVerbs):
 
     def verb_status(self) -> Json:
         formed = self.settings is not None
-        held = self.role == "active"
+        is_active = self.role == "active"
         vips = self.settings["virtual_ips"] if self.settings else []
         status = {
             "node": {
@@ -146,7 +146,7 @@ class FakeAgent(RehearsalVerbs):
                 "name": "gateway-a",
                 "role": self.role,
                 "since_s": self.since_s,
-                "why": self.why if held else "",
+                "why": self.why if is_active else "",
                 "term": 3,
                 "phase": self.phase,
                 "phase_text": "This gateway holds the virtual IPs and serves guests.",
@@ -171,13 +171,13 @@ class FakeAgent(RehearsalVerbs):
                 {
                     "address": vip["address"],
                     "port": vip["port"],
-                    "held": held,
-                    "reading": "held" if held else "answered",
-                    "text": "held by this gateway" if held else "answers from gateway-b",
+                    "held": is_active,
+                    "reading": "held" if is_active else "answered",
+                    "text": "held by this gateway" if is_active else "answers from gateway-b",
                 }
                 for vip in vips
             ],
-            "router_advertisements": self._advertised(held),
+            "router_advertisements": self._advertised(is_active),
             "alarms": self.alarms,
             "readiness": self.readiness
             or {
@@ -196,9 +196,16 @@ class FakeAgent(RehearsalVerbs):
             "counters": {"sent": 1200, "received": 1180, "refused_malformed": 0, "refused_bad_signature": 2},
             "pairing": {"expires_in_s": 540} if formed and not self.peer else None,
         }
-        active = next((one for one in (status["node"], self.peer) if one and one["role"] == "active"), None)
-        told = active and {"id": active["id"], "name": active["name"], "since_s": self.since_s, "why": self.why}
-        return status | {"active": told, "next_step": next_step(status)}
+        active = next(
+            (gateway for gateway in (status["node"], self.peer) if gateway and gateway["role"] == "active"), None
+        )
+        active_status = active and {
+            "id": active["id"],
+            "name": active["name"],
+            "since_s": self.since_s,
+            "why": self.why,
+        }
+        return status | {"active": active_status, "next_step": next_step(status)}
 
     def _waiting(self) -> list[Json]:
         names = {OWN_ID: "gateway-a", PEER_ID: "gateway-b"}
@@ -212,14 +219,14 @@ class FakeAgent(RehearsalVerbs):
             if state in ("", row["state"]) and table in ("", f"{row['schema_name']}.{row['table_name']}")
         ]
 
-    def _advertised(self, held: bool) -> list[Json]:
+    def _advertised(self, is_active: bool) -> list[Json]:
         return [
             {
                 "port": network["port"],
                 "address": "fe80::5",
                 "networks": [],
-                "since_s": 7200.0 if held else None,
-                "last_s": 64.0 if held else None,
+                "since_s": 7200.0 if is_active else None,
+                "last_s": 64.0 if is_active else None,
                 "problem": "",
                 "other_routers": [],
             }
@@ -378,12 +385,12 @@ class FakeAgent(RehearsalVerbs):
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
         some = services(firmwares, **self.file_ports)
-        found = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
+        firewall = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
         return {
-            "rules": [rule.as_dict() for rule in found],
+            "rules": [rule.as_dict() for rule in firewall],
             "services": [service.as_dict() for service in some],
-            "nftables": firewall_rules.nftables(found),
-            "iptables": firewall_rules.iptables(found),
+            "nftables": firewall_rules.nftables(firewall),
+            "iptables": firewall_rules.iptables(firewall),
             "firmware": "5.2.03",
             "peer_firmware": firmwares[1] if self.peer else "",
             "closes": self.firewall_closes,
@@ -469,14 +476,14 @@ class FakeAgent(RehearsalVerbs):
         ids: list[int] | None = None,
         **_grouping: Any,
     ) -> Json:
-        found = [row for row in self._kept(self._gateway(node), state, table) if batch in ("", row["batch"])]
-        found = [row for row in found if not ids or row["id"] in ids]
-        rows = [row for row in found if row["id"] > after][:limit]
-        more = rows and rows[-1] is not found[-1]
+        matching_rows = [row for row in self._kept(self._gateway(node), state, table) if batch in ("", row["batch"])]
+        matching_rows = [row for row in matching_rows if not ids or row["id"] in ids]
+        rows = [row for row in matching_rows if row["id"] > after][:limit]
+        more = rows and rows[-1] is not matching_rows[-1]
         tables = sorted({f"{row['schema_name']}.{row['table_name']}" for row in self._kept(node or OWN_ID, state)})
         return {
             "rows": rows,
-            "total": len(found),
+            "total": len(matching_rows),
             "after": rows[-1]["id"] if more else None,
             "waiting": len(self._kept(node or OWN_ID, "kept")),
             "node": node or OWN_ID,
@@ -504,10 +511,10 @@ class FakeAgent(RehearsalVerbs):
         return node or OWN_ID
 
     def verb_discard(self, ids: list[int], node: str = "") -> Json:
-        found = [row for row in self._kept(self._gateway(node), "kept") if row["id"] in ids]
-        for row in found:
+        matching_rows = [row for row in self._kept(self._gateway(node), "kept") if row["id"] in ids]
+        for row in matching_rows:
             row["state"] = "discarded"
-        return {"discarded": len(found)}
+        return {"discarded": len(matching_rows)}
 
     def verb_reapply(self, row_id: int, overwrite: bool = False, node: str = "", seen: str = "") -> Json:
         row = self.verb_quarantine_row(row_id, node)
@@ -648,11 +655,11 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_pair(message)
 
     def _check(self, data: Json | None) -> None:
-        found = list(self.findings)
+        findings = list(self.findings)
         if data is not None:
-            found += rules.check(settings.from_dict(data), {OWN_ID: self.ports})
-        if any(finding.blocking for finding in found):
-            raise ChecksFailed(found)
+            findings += rules.check(settings.from_dict(data), {OWN_ID: self.ports})
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
 
     # ---- the socket ----
 
@@ -804,7 +811,7 @@ def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
 def compared(*differing: str, tables: int = 4) -> Json:
     """Return what came of a comparison; in the tables named, keys differ."""
     names = ["public.guest", "public.setting", "public.voucher", "hsmx_cluster.incarnation"][:tables]
-    found = [
+    entries = [
         {
             "table": name,
             "rows": 120000,
@@ -821,7 +828,7 @@ def compared(*differing: str, tables: int = 4) -> Json:
         **NOT_COMPARED,
         "began_at": "2030-05-06T07:08:09+00:00",
         "ended_at": "2030-05-06T07:08:21+00:00",
-        "result": {"equal": not differing, "seconds": 12.2, "tables": found},
+        "result": {"equal": not differing, "seconds": 12.2, "tables": entries},
     }
 
 

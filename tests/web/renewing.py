@@ -57,14 +57,14 @@ class Renewing:
     def told(self, active: str | None, alone: bool) -> dict[str, Any]:
         now = time.time()
         guide = self.guide
-        known = {node: one for node, one in self.facts.items() if node == OWN or not alone}
-        found = progress(guide, known, active, now) if guide else None
+        known = {node: info for node, info in self.facts.items() if node == OWN or not alone}
+        state = progress(guide, known, active, now) if guide else None
         passive = next((node for node in known if node != active), "")
         against = (
             checks(guide.kind, known.get(passive), known[active], guide.before, now)
-            if guide and found and active and found.fails_over_now
+            if guide and state and active and state.fails_over_now
             else ()
         )
         return renewal_manager.status(
-            guide, found, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now
+            guide, state, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now
         )

@@ -49,7 +49,7 @@ def forming(agent: FakeAgent) -> None:
     agent.why = "it created the cluster"
     created, now = (_ago(seconds) for seconds in (62.0, 0))
     lane = {"node_id": OWN_ID, "name": "gateway-a", "periods": [{"since": created, "until": now, "state": "active"}]}
-    _tell_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
+    _set_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
 
 
 def healthy(agent: FakeAgent) -> None:
@@ -131,16 +131,16 @@ def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
         "text": f"Became active in term 3: {why}",
         "node": "gateway-a" if agent.role == "active" else "gateway-b",
     }
-    _tell_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
+    _set_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
 
 
 def _ago(seconds: float) -> str:
     return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
 
 
-def _tell_history(agent: FakeAgent, **told: object) -> None:
-    told |= {"since": _ago(86_400), "until": _ago(0)}
-    agent.verb_history = lambda **asked: FakeAgent.verb_history(agent, **asked) | told  # type: ignore[method-assign]
+def _set_history(agent: FakeAgent, **overrides: object) -> None:
+    overrides |= {"since": _ago(86_400), "until": _ago(0)}
+    agent.verb_history = lambda **arguments: FakeAgent.verb_history(agent, **arguments) | overrides  # type: ignore[method-assign]
 
 
 SCENES: dict[str, Callable[[FakeAgent], None]] = {
@@ -152,5 +152,5 @@ def pages(app: Flask, prefix: str = "/network/cluster/") -> dict[str, str]:
     """Return the address of everything of the extension that may be a page, by name. Some are fragments or files."""
     rules = [rule for rule in app.url_map.iter_rules() if "GET" in (rule.methods or ()) and not rule.arguments]
     paths = [rule.rule.removeprefix(prefix) for rule in rules if rule.rule.startswith(prefix)]
-    found = {path.replace("/", "-") or "status": path for path in paths if not path.startswith("api/")}
-    return {name.replace("_", "-"): prefix + path for name, path in (found | _WITH_ARGUMENTS).items()}
+    by_name = {path.replace("/", "-") or "status": path for path in paths if not path.startswith("api/")}
+    return {name.replace("_", "-"): prefix + path for name, path in (by_name | _WITH_ARGUMENTS).items()}

@@ -9,6 +9,7 @@ import pytest
 from flask import Flask, abort, redirect
 from flask_wtf import CSRFProtect
 
+from flask_hsmx_cluster.core.web import masks
 from flask_hsmx_cluster.web.access import MAX_FORM
 
 from .conftest import PREFIX, REDIRECT
@@ -21,44 +22,44 @@ PUBLIC = {"/pair", "/peer"}
 PART = re.compile(r"<(?:(\w+)(?:\((\w+)[^)]*\))?:)?\w+>")
 
 
-def some(part: re.Match[str]) -> str:
+def example_argument(part: re.Match[str]) -> str:
     return {"path": "cluster.css", "int": "1", "any": part[2], None: "something"}[part[1]]
 
 
-def rules(app: Flask) -> list[tuple[str, str]]:
+def blueprint_rules(app: Flask) -> list[tuple[str, str]]:
     return [
-        (method, PART.sub(some, rule.rule))
+        (method, PART.sub(example_argument, rule.rule))
         for rule in app.url_map.iter_rules()
         if rule.rule.startswith(PREFIX)
         for method in sorted((rule.methods or set()) - {"OPTIONS", "HEAD"})
     ]
 
 
-def test_nothing_but_the_peer_endpoints_is_public(make_app: Any, formed: FakeAgent) -> None:
+def test_only_the_peer_endpoints_are_public(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: False)
     client = app.test_client()
     tried = 0
-    for method, path in rules(app):
+    for method, path in blueprint_rules(app):
         code = client.open(path, method=method).status_code
         assert (code == 403) == (path.removeprefix(PREFIX) not in PUBLIC), (method, path, code)
         tried += 1
     assert tried > 25
 
 
-def test_viewers_change_nothing(make_app: Any, formed: FakeAgent) -> None:
+def test_a_viewer_is_refused_every_change(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
     assert "Fail over" not in page
     assert "but not change them" in page
-    for method, path in rules(app):
+    for method, path in blueprint_rules(app):
         if method == "POST" and path.removeprefix(PREFIX) not in {*PUBLIC, "/api/preflight"}:
             assert client.post(path, json={}, headers={"X-HSMX-Cluster": "1"}).status_code == 403, path
     assert not {verb for verb, _arguments in formed.calls} - {"status", "settings", "ports", "history"}
 
 
 @pytest.mark.parametrize("answer", ["yes", 1, ("/login", 302), object()])
-def test_only_true_lets_in(make_app: Any, formed: FakeAgent, answer: object) -> None:
+def test_only_a_permission_of_true_grants_access(make_app: Any, formed: FakeAgent, answer: object) -> None:
     assert make_app(permission=lambda action: answer).test_client().get(PREFIX + "/").status_code == 403
 
 
@@ -74,7 +75,7 @@ ACTIONS = ["/failover", "/maintenance", "/leave", "/pairing-code", "/conflict"]
 
 
 @pytest.mark.parametrize("path", [*ACTIONS, "/", "/create", "/join"])
-def test_no_action_without_token(make_app: Any, agent: FakeAgent, path: str) -> None:
+def test_every_action_needs_a_csrf_token(make_app: Any, agent: FakeAgent, path: str) -> None:
     if path not in ("/create", "/join"):
         agent.form()
     answer = make_app().test_client().post(PREFIX + path, data={"keep": "mine", "on": "1"})
@@ -82,7 +83,7 @@ def test_no_action_without_token(make_app: Any, agent: FakeAgent, path: str) -> 
     assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}
 
 
-def test_the_forms_own_token_is_enough(make_app: Any, formed: FakeAgent) -> None:
+def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, formed: FakeAgent) -> None:
     client = make_app().test_client()
     page = client.get(PREFIX + "/failover").text
     token = page.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
@@ -108,7 +109,7 @@ def test_the_forms_own_token_is_enough(make_app: Any, formed: FakeAgent) -> None
     ],
     ids=str,
 )
-def test_without_tokens_only_a_post_from_another_site_is_refused(
+def test_with_csrf_disabled_only_cross_site_posts_are_refused(
     make_app: Any, formed: FakeAgent, testing: bool, headers: dict[str, str], taken: bool
 ) -> None:
     client = make_app(TESTING=testing, WTF_CSRF_ENABLED=False).test_client()
@@ -116,14 +117,14 @@ def test_without_tokens_only_a_post_from_another_site_is_refused(
     assert (("failover", {}) in formed.calls) == taken
 
 
-def test_without_tokens_a_page_works_behind_a_proxy_that_rewrites_host(make_app: Any, formed: FakeAgent) -> None:
+def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(TESTING=False, WTF_CSRF_ENABLED=False).test_client()
     token = client.get(PREFIX + "/failover").text.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     answer = client.post(PREFIX + "/failover", data={"csrf_token": token}, headers={"Origin": "http://10.0.0.100"})
     assert answer.status_code == 303
 
 
-def test_beside_a_host_wide_csrf_protection(make_app: Any, formed: FakeAgent) -> None:
+def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, formed: FakeAgent) -> None:
     app = make_app()
     CSRFProtect(app)
 
@@ -152,7 +153,7 @@ def test_api_needs_json_and_a_header(make_app: Any, formed: FakeAgent, options: 
     assert make_app().test_client().post(PREFIX + "/api/failover", **options).status_code == code
 
 
-def test_pages_stay_out_of_caches_and_frames(client: Any, formed: FakeAgent) -> None:
+def test_pages_forbid_caching_and_framing(client: Any, formed: FakeAgent) -> None:
     headers = client.get(PREFIX + "/").headers
     assert headers["Cache-Control"] == "no-store"
     assert headers["X-Frame-Options"] == "SAMEORIGIN"
@@ -160,7 +161,7 @@ def test_pages_stay_out_of_caches_and_frames(client: Any, formed: FakeAgent) -> 
         assert style.status_code == 200
 
 
-def test_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
+def test_pages_have_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
     for path in ("/", "/events", "/coverage", "/failover", "/maintenance", "/leave"):
         page = client.get(PREFIX + path).text
         assert " style=" not in page
@@ -169,7 +170,7 @@ def test_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
         assert page.count("<script") == page.count('<script src="/') > 0
 
 
-def test_a_form_has_an_end(make_app: Any, formed: FakeAgent) -> None:
+def test_an_oversized_form_is_refused(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False).test_client()
     form = {"content_type": "application/x-www-form-urlencoded"}
     for path in ("/networks/add/list", "/failover", "/"):
@@ -189,9 +190,24 @@ class _Endless:
 
 
 @pytest.mark.parametrize("body", ["[" * 100_000, '{"duration_s": 1, "on": true}', '{"address": "\\ud800"}', "[1]", "7"])
-def test_no_page_takes_json(make_app: Any, formed: FakeAgent, body: str) -> None:
+def test_pages_refuse_a_json_body(make_app: Any, formed: FakeAgent, body: str) -> None:
     app = make_app(WTF_CSRF_ENABLED=False)
     client = app.test_client()
-    for method, path in rules(app):
+    for method, path in blueprint_rules(app):
         if method == "POST" and not path.removeprefix(PREFIX).startswith(("/api/", *PUBLIC)):
             assert client.post(path, data=body, content_type="application/json").status_code < 500, path
+
+
+def test_each_reply_with_secrets_has_a_mask(app: Flask) -> None:
+    verbs = ("settings", "status", "events", "incident", "quarantine", "quarantine_row", "quarantine_value")
+    assert [verb for verb in (*verbs, "swept", "verified") if not masks.has_mask(verb)] == []
+
+
+def test_a_viewer_gets_no_reply_whose_mask_fails(
+    make_app: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    viewer = make_app(TESTING=False, permission=lambda action: action == "view").test_client()
+    monkeypatch.setitem(masks._MASKS, "settings", [lambda reply: reply["no_such_key"]])
+    response = viewer.get(f"{PREFIX}/api/settings")
+    assert response.status_code == 500
+    assert "virtual_ips" not in response.text

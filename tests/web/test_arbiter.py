@@ -31,11 +31,11 @@ CASES = [
 ]
 
 
-@pytest.mark.parametrize(("told", "line"), CASES)
-def test_one_line_says_how_it_is(
-    app: Flask, client: FlaskClient, formed: FakeAgent, told: dict[str, Any], line: str
+@pytest.mark.parametrize(("arbiter", "line"), CASES)
+def test_the_status_shows_each_arbiter_state_in_one_line(
+    app: Flask, client: FlaskClient, formed: FakeAgent, arbiter: dict[str, Any], line: str
 ) -> None:
-    formed.arbiter = {**TOLD, **told}
+    formed.arbiter = {**TOLD, **arbiter}
     printed = app.test_cli_runner().invoke(args=["cluster", "status"]).output
     sign, _, text = line.partition(" Arbiter: ")
     assert f"Arbiter        {sign} {text}" in printed.splitlines()
@@ -50,7 +50,7 @@ def test_one_line_says_how_it_is(
     assert client.get(f"{PREFIX}/api/status").get_json()["arbiter"] == formed.arbiter
 
 
-def test_without_one_nothing_is_said(app: Flask, client: FlaskClient, formed: FakeAgent) -> None:
+def test_the_status_omits_an_unconfigured_arbiter(app: Flask, client: FlaskClient, formed: FakeAgent) -> None:
     assert "rbiter" not in app.test_cli_runner().invoke(args=["cluster", "status"]).output
     assert "rbiter" not in client.get(f"{PREFIX}/").text
     assert "arbiter" not in client.get(f"{PREFIX}/metrics").text

@@ -64,7 +64,7 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
         assert f">public.{table.name}</h2>" in text
         for column in table.columns:
             assert column.name in text
-    for words in (
+    for expected in (
         "a voucher is good on &lt;both&gt;",
         "kind &lt;&gt; &#39;wan&#39;",
         "rule: a licence belongs to one gateway",
@@ -79,12 +79,12 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
         "is a bulk table and may lag behind",
         "its columns are not listed",
     ):
-        assert words in text
+        assert expected in text
     assert "not PostgreSQL" not in text
     assert "secret" not in text
 
 
-def test_the_agent_tells_the_matched_and_the_kept_tables(make_app: Any, agent: FakeAgent, metadata: MetaData) -> None:
+def test_the_page_lists_the_agents_matched_and_kept_tables(make_app: Any, agent: FakeAgent, metadata: MetaData) -> None:
     Table("licenses", metadata, Column("id", Integer, primary_key=True))
     app = make_app(**options(metadata, scope={"kea.*": "shared"}))
 
@@ -100,28 +100,28 @@ def test_the_agent_tells_the_matched_and_the_kept_tables(make_app: Any, agent: F
     assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text
 
 
-def test_the_configuration_chooses_the_reading_of_the_interfaces(make_app: Any, metadata: MetaData) -> None:
+def test_the_configuration_selects_which_interfaces_are_local(make_app: Any, metadata: MetaData) -> None:
     app = make_app(**options(metadata), HSMX_CLUSTER_LOCAL_INTERFACES="lan")
     assert "kind &lt;&gt; &#39;lan&#39;" in app.test_client().get(PREFIX + "/coverage").text
     with app.app_context():
-        found = Scope.from_json(agent_config().scope).find("public", "interface")
-    assert found is not None
-    assert found.rows == "kind <> 'lan'"
+        table = Scope.from_json(agent_config().scope).find("public", "interface")
+    assert table is not None
+    assert table.rows == "kind <> 'lan'"
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_LOCAL_INTERFACES"):
         make_app(HSMX_CLUSTER_LOCAL_INTERFACES="both")
 
 
-def test_the_settings_page_leads_there(client: Any, formed: FakeAgent) -> None:
+def test_the_settings_page_links_to_the_coverage_page(client: Any, formed: FakeAgent) -> None:
     assert f'href="{PREFIX}/coverage"' in client.get(PREFIX + "/").text
     assert "This firmware declares no tables." in client.get(PREFIX + "/coverage").text
 
 
-def test_looking_is_enough_and_needed(make_app: Any) -> None:
+def test_the_coverage_page_needs_the_view_permission(make_app: Any) -> None:
     for permission, code in ((lambda action: action == "view", 200), (lambda action: False, 403)):
         assert make_app(permission=permission).test_client().get(PREFIX + "/coverage").status_code == code
 
 
-def test_command_line(make_app: Any, metadata: MetaData) -> None:
+def test_the_command_prints_the_coverage(make_app: Any, metadata: MetaData) -> None:
     app = make_app(**options(metadata))
     text = run(app).stdout
     assert "⇄ public.voucher: shared (declared: a voucher is good on <both>)" in text
@@ -129,10 +129,10 @@ def test_command_line(make_app: Any, metadata: MetaData) -> None:
     assert "    ⌂ seen: local: each gateway has its own (declared local: each gateway has its own value)" in text
     assert "    ⇄ kind: shared, key" in text
     assert "! Table public.guest, log_id:" in text
-    found = json.loads(run(app, "--json").stdout)
-    assert found["counts"] == {"shared": 4, "bulk": 2, "local": 1, "not_declared": 1}
-    assert found["replicable"] is True
-    voucher = next(table for table in found["tables"] if table["name"] == "public.voucher")
+    report = json.loads(run(app, "--json").stdout)
+    assert report["counts"] == {"shared": 4, "bulk": 2, "local": 1, "not_declared": 1}
+    assert report["replicable"] is True
+    voucher = next(table for table in report["tables"] if table["name"] == "public.voucher")
     assert [(field["name"], field["kind"], field["key"]) for field in voucher["fields"]] == [
         ("id", "shared", True),
         ("code", "shared", False),
@@ -141,7 +141,7 @@ def test_command_line(make_app: Any, metadata: MetaData) -> None:
     ]
 
 
-def test_without_postgresql_it_says_what_would_be(make_app: Any, metadata: MetaData) -> None:
+def test_without_postgresql_the_report_shows_what_would_be_shared(make_app: Any, metadata: MetaData) -> None:
     app = make_app(metadata=metadata, db=create_engine("sqlite://"))
     assert "The database is not PostgreSQL" in run(app).stdout
     assert "The database is not PostgreSQL" in app.test_client().get(PREFIX + "/coverage").text
@@ -149,7 +149,7 @@ def test_without_postgresql_it_says_what_would_be(make_app: Any, metadata: MetaD
         assert agent_config().scope == ""
 
 
-def test_a_declaration_that_cannot_work_is_told(make_app: Any, metadata: MetaData) -> None:
+def test_an_invalid_declaration_is_reported(make_app: Any, metadata: MetaData) -> None:
     Table("heap", metadata, Column("a", Integer), info={"cluster": Shared(rows="a > 0")})
     app = make_app(**options(metadata))
     answer = app.test_client().get(PREFIX + "/coverage")
@@ -166,47 +166,47 @@ def test_a_declaration_that_cannot_work_is_told(make_app: Any, metadata: MetaDat
 # ---- where the tables are found, and what the agent is told ----
 
 
-def told(app: Flask) -> dict[str, str]:
+def agent_scope(app: Flask) -> dict[str, str]:
     with app.app_context():
         config = AgentConfig.from_json(agent_config().to_json())
     return {table.name: table.kind for table in Scope.from_json(config.scope).tables} if config.scope else {}
 
 
-def test_tables_of_flask_sqlalchemy(make_app: Any) -> None:
+def test_the_scope_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
     db = SQLAlchemy()
     app = make_app(db=db, SQLALCHEMY_DATABASE_URI=URL)
     db.init_app(app)
     Table("guest", db.metadata, Column("id", Integer, primary_key=True))  # models may come after init_app
-    assert told(app) == {"public.guest": "shared"}
+    assert agent_scope(app) == {"public.guest": "shared"}
 
 
-def test_tables_of_plain_metadata(make_app: Any, metadata: MetaData) -> None:
-    assert told(make_app(**options(metadata)))["public.licence"] == "local"
+def test_the_scope_is_read_from_plain_metadata(make_app: Any, metadata: MetaData) -> None:
+    assert agent_scope(make_app(**options(metadata)))["public.licence"] == "local"
 
 
-def test_metadata_of_init_app_beats_the_constructors(metadata: MetaData) -> None:
+def test_metadata_of_init_app_overrides_the_constructors(metadata: MetaData) -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_FIRMWARE_VERSION="1")
     cluster = HSMXCluster(permission=lambda action: True, metadata=MetaData())
     cluster.init_app(app, create_engine(URL), metadata=metadata)
     cluster.scope("radacct", Shared(bulk=True))
     cluster.scope("log.entry", Local("big"))
-    found = told(app)
-    assert (found["public.voucher"], found["public.radacct"], found["log.entry"]) == ("shared", "bulk", "local")
+    scope = agent_scope(app)
+    assert (scope["public.voucher"], scope["public.radacct"], scope["log.entry"]) == ("shared", "bulk", "local")
     with pytest.raises(ConfigError, match="twice"):
         cluster.scope("radacct", "local")
 
 
-def test_a_host_that_has_told_of_no_table_shares_nothing(make_app: Any) -> None:
-    assert told(make_app(db=create_engine(URL))) == {}
+def test_a_host_without_metadata_shares_nothing(make_app: Any) -> None:
+    assert agent_scope(make_app(db=create_engine(URL))) == {}
 
 
-def test_strange_metadata(make_app: Any) -> None:
+def test_metadata_of_a_wrong_type_is_refused(make_app: Any) -> None:
     with pytest.raises(ConfigError, match="MetaData"):
         make_app(metadata="tables")
 
 
-def test_the_agent_checks_what_it_is_told() -> None:
+def test_the_agent_validates_the_scope_it_receives() -> None:
     good = json.loads(AgentConfig("/state", "/state/agent.sock", "1").to_json())
     for scope in ("{", '{"tables": [7]}', '{"tables": [{"schema": "public", "table": "", "kind": "shared"}]}', 7):
         with pytest.raises(ConfigError):

@@ -114,18 +114,18 @@ STATES: dict[str, tuple[str, Any, str, str]] = {
 }
 
 
-def shown(client: Any) -> str:
+def data_section(client: Any) -> str:
     """Return the part of the page that shows the data, renewed as the script does it."""
     part: str = client.get(PREFIX + "/status.json?parts=1").json["parts"]["data"]
-    return plain(part)
+    return strip_tags(part)
 
 
-def plain(html: str) -> str:
+def strip_tags(html: str) -> str:
     """Return a page without the markup around durations that count in the browser."""
     return unescape(re.sub(r'<span data-(?:age|left)="[^"]*">(.*?)</span>', r"\1", html))
 
 
-def scene(agent: FakeAgent, role: str, data: Any) -> None:
+def set_data_status(agent: FakeAgent, role: str, data: Any) -> None:
     agent.role = role
     agent.data = data
     if role == "passive":
@@ -135,20 +135,20 @@ def scene(agent: FakeAgent, role: str, data: Any) -> None:
 @pytest.mark.parametrize("state", STATES)
 def test_each_state_has_a_sign_and_a_sentence(client: Any, formed: FakeAgent, state: str) -> None:
     role, data, kind, text = STATES[state]
-    scene(formed, role, data)
-    part = shown(client)
+    set_data_status(formed, role, data)
+    part = data_section(client)
     assert text in part
     assert f"hsmx-message hsmx-{kind}" in part
     assert f">{SIGNS[kind]}</span>" in part
-    assert text in plain(client.get(PREFIX + "/").text)
+    assert text in strip_tags(client.get(PREFIX + "/").text)
     if kind == "bad":
         assert describe(formed.verb_status()).remedy in part  # type: ignore[union-attr]
-    for other in {one[3] for one in STATES.values()} - {text}:
+    for other in {case[3] for case in STATES.values()} - {text}:
         assert other not in part
 
 
-def test_no_section_where_nothing_is_shared(client: Any, formed: FakeAgent) -> None:
-    assert shown(client).strip() == ""
+def test_the_data_section_is_omitted_without_a_shared_database(client: Any, formed: FakeAgent) -> None:
+    assert data_section(client).strip() == ""
     page = client.get(PREFIX + "/").text
     assert 'id="hsmx-data"' not in page
     assert "Only the addresses are shared" in page
@@ -159,13 +159,13 @@ def test_no_section_where_nothing_is_shared(client: Any, formed: FakeAgent) -> N
     assert "Files are not replicated" in page
 
 
-def test_a_gateway_without_another_one_is_not_said_to_be_degraded(client: Any, formed: FakeAgent) -> None:
+def test_a_gateway_without_a_peer_is_not_reported_as_degraded(client: Any, formed: FakeAgent) -> None:
     formed.form(paired=False)
     formed.data = data_status(synchronous=False)
-    assert "no other gateway has joined" in shown(client)
+    assert "no other gateway has joined" in data_section(client)
 
 
-def test_a_take_over_of_this_moment_is_not_said_to_refuse_writes(formed: FakeAgent) -> None:
+def test_a_read_only_database_is_not_reported_right_after_a_takeover(formed: FakeAgent) -> None:
     formed.data = data_status(writable=False)
     status = formed.verb_status()
     status["node"]["since_s"] = 0.4
@@ -181,26 +181,30 @@ def test_a_take_over_of_this_moment_is_not_said_to_refuse_writes(formed: FakeAge
         (0, 50000, ' value="0" max="50000"', "0 of 50,000 rows"),
     ],
 )
-def test_progress_is_what_was_told(
+def test_the_progress_bar_shows_the_reported_rows(
     client: Any, formed: FakeAgent, done: int, total: int, element: str, text: str
 ) -> None:
-    scene(formed, "passive", following_status(step=COPIES, done=done, total=total, copying=True, under_way=True))
-    part = shown(client)
+    set_data_status(
+        formed, "passive", following_status(step=COPIES, done=done, total=total, copying=True, under_way=True)
+    )
+    part = data_section(client)
     assert re.search(rf'<progress aria-label="Initial copy"{element}></progress> <span>{text}', part)
 
 
-def test_a_reason_that_has_a_remedy_is_shown_with_it(client: Any, formed: FakeAgent) -> None:
-    scene(formed, "passive", following_status(error="No column colour.", remedy="Migrate gateway-a.", step=""))
-    assert "No column colour." in shown(client)
-    assert "Migrate gateway-a." in shown(client)
-    assert "check PostgreSQL on both" not in shown(client)
+def test_a_replication_error_is_shown_with_its_remedy(client: Any, formed: FakeAgent) -> None:
+    set_data_status(
+        formed, "passive", following_status(error="No column colour.", remedy="Migrate gateway-a.", step="")
+    )
+    assert "No column colour." in data_section(client)
+    assert "Migrate gateway-a." in data_section(client)
+    assert "check PostgreSQL on both" not in data_section(client)
 
 
-def test_a_copy_tells_tables_bytes_and_time_where_they_are_known(client: Any, formed: FakeAgent) -> None:
+def test_copy_progress_shows_tables_bytes_and_time_if_known(client: Any, formed: FakeAgent) -> None:
     known = {"tables_done": 3, "tables": 9, "done_bytes": 3 << 29, "total_bytes": 3 << 30, "left_s": 95.0}
     going = following_status(step=COPIES, copying=True, done=1200, total=50000, under_way=True, **known)
-    scene(formed, "passive", going)
-    assert "1,200 of 50,000 rows · 3 of 9 tables · 1.5 GB of 3.0 GB · about 1 min 35 s left" in shown(client)
+    set_data_status(formed, "passive", going)
+    assert "1,200 of 50,000 rows · 3 of 9 tables · 1.5 GB of 3.0 GB · about 1 min 35 s left" in data_section(client)
 
 
 WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.2}
@@ -215,28 +219,28 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
         ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],
 )
-def test_data_that_may_be_older_is_said_to_be(client: Any, formed: FakeAgent, role: str, stale: Any, text: str) -> None:
+def test_stale_data_is_reported(client: Any, formed: FakeAgent, role: str, stale: Any, text: str) -> None:
     formed.role = role
     formed.data = data_status(synchronous=False, stale=stale)
-    part = shown(client)
+    part = data_section(client)
     assert text in part
     assert "hsmx-bad" in part
     assert describe(formed.verb_status()).remedy
 
 
-def test_wal_kept_for_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_the_wal_kept_for_the_peer_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
-    assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in shown(client)
-    scene(formed, "passive", following_status())
-    assert "WAL kept" not in shown(client)
+    assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
+    set_data_status(formed, "passive", following_status())
+    assert "WAL kept" not in data_section(client)
 
 
-def test_hostile_text_of_the_data_is_shown_harmlessly(client: Any, formed: FakeAgent) -> None:
+def test_markup_in_the_data_status_is_escaped(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status(problem="<script>alert(1)</script>")
     assert "<script>alert" not in client.get(PREFIX + "/").text
 
 
-def test_the_readiness_text_stays_the_agents(client: Any, formed: FakeAgent) -> None:
+def test_the_agents_readiness_text_is_shown_unchanged(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status(synchronous=False, degraded_since_s=60.0)
     assert "Yes." in client.get(PREFIX + "/status.json?parts=1").json["parts"]["readiness"]
 
@@ -245,5 +249,5 @@ def test_the_readiness_text_stays_the_agents(client: Any, formed: FakeAgent) -> 
     ("count", "text"),
     [(-1, "0 B"), (512, "512 B"), (1536, "1.5 kB"), (16 << 20, "16 MB"), (3 << 29, "1.5 GB"), (1 << 52, "4096 TB")],
 )
-def test_sizes(count: int, text: str) -> None:
+def test_sizes_are_formatted_in_postgresql_units(count: int, text: str) -> None:
     assert format_size(count) == text

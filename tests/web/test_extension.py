@@ -81,7 +81,7 @@ def test_every_public_name_exists() -> None:
         (ConfigVars.NETWORK_SETTINGS_URL, "/network\n"),
     ],
 )
-def test_a_wrong_key_is_named(make_app: Any, key: str, value: object) -> None:
+def test_an_invalid_config_key_is_named_in_the_error(make_app: Any, key: str, value: object) -> None:
     with pytest.raises(ConfigError, match=key) as caught:
         make_app(**{key: value})
     assert caught.value.remedy
@@ -97,7 +97,7 @@ def test_connection_tracking_is_on_unless_it_is_switched_off(make_app: Any, valu
         assert HSMXCluster().agent_config().conntrack == program
 
 
-def test_a_malformed_database_url_is_not_repeated(make_app: Any) -> None:
+def test_the_error_does_not_reveal_a_malformed_database_url(make_app: Any) -> None:
     with pytest.raises(ConfigError) as caught:
         make_app(HSMX_CLUSTER_DATABASE_URL="postgresql//user:secret@host")
     assert "secret" not in str(caught.value) + caught.value.remedy
@@ -106,14 +106,14 @@ def test_a_malformed_database_url_is_not_repeated(make_app: Any) -> None:
     assert "secret" not in str(caught.value) + caught.value.remedy
 
 
-def test_keys_from_the_environment_are_texts(make_app: Any) -> None:
+def test_config_values_may_be_strings_from_the_environment(make_app: Any) -> None:
     app = make_app(HSMX_CLUSTER_HTTP_PORT="8080", HSMX_CLUSTER_ALLOWED_UIDS="33, 1000")
     with app.app_context():
         config = flask_hsmx_cluster.extension.agent_config()
     assert (config.http_port, config.allowed_uids) == (8080, (33, 1000))
 
 
-def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
+def test_services_hooks_and_checks_are_passed_to_the_agent(tmp_path: Path) -> None:
     app = Flask(__name__)
     app.config |= {
         "HSMX_CLUSTER_FIRMWARE_VERSION": "1",
@@ -129,10 +129,10 @@ def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="step must not be"):
         cluster.hook("sometimes")(prepare)  # type: ignore[arg-type]
     with app.app_context():
-        stated = ServicesConfig.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
-    assert [one.unit for one in stated.services] == ["kea.service"]
-    assert stated.runner == ("/bin/flask", "hooks")
-    assert [(one.name, one.step, one.order, one.number) for one in stated.hooks] == [
+        config = ServicesConfig.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
+    assert [entry.unit for entry in config.services] == ["kea.service"]
+    assert config.runner == ("/bin/flask", "hooks")
+    assert [(entry.name, entry.step, entry.order, entry.number) for entry in config.hooks] == [
         ("x", "after_active", 0, -1),
         ("prepare", "before_active", 3, 0),
     ]
@@ -156,7 +156,7 @@ def test_firmware_version_may_be_callable(make_app: Any) -> None:
         assert flask_hsmx_cluster.extension.agent_config().firmware_version == "7.0"
 
 
-def test_refuses_without_permission_callable(make_app: Any) -> None:
+def test_init_app_requires_a_permission_callable(make_app: Any) -> None:
     with pytest.raises(ConfigError, match="permission"):
         make_app(permission=None)
     make_app(permission=None, allow_unprotected=True)
@@ -164,18 +164,18 @@ def test_refuses_without_permission_callable(make_app: Any) -> None:
         make_app(permission="admin")
 
 
-def test_unprotected_in_so_many_words(make_app: Any, formed: FakeAgent) -> None:
+def test_allow_unprotected_replaces_the_permission_callable(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=None, allow_unprotected=True)
     assert app.test_client().get(PREFIX + "/").status_code == 200
 
 
-def test_twice_on_one_app(make_app: Any) -> None:
+def test_init_app_twice_on_one_app_is_refused(make_app: Any) -> None:
     app = make_app()
     with pytest.raises(ConfigError, match="twice"):
         HSMXCluster(app, permission=lambda action: True)
 
 
-def test_use_before_init_says_what_was_forgotten() -> None:
+def test_use_before_init_app_raises_a_helpful_error() -> None:
     cluster = HSMXCluster(permission=lambda action: True)
     with pytest.raises(ConfigError) as caught:
         cluster.status()
@@ -185,7 +185,7 @@ def test_use_before_init_says_what_was_forgotten() -> None:
     assert "init_app" in caught.value.remedy
 
 
-def test_several_apps_with_one_object(tmp_path: Path) -> None:
+def test_one_extension_object_serves_several_apps(tmp_path: Path) -> None:
     cluster = HSMXCluster(permission=lambda action: True)
     apps = []
     for name in ("one", "two"):
@@ -206,7 +206,7 @@ def test_several_apps_with_one_object(tmp_path: Path) -> None:
         assert apps[1].test_client().get(PREFIX + "/").status_code == 503
 
 
-def test_prefix_by_key(make_app: Any, formed: FakeAgent) -> None:
+def test_the_url_prefix_is_configurable(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(HSMX_CLUSTER_URL_PREFIX="/ha")
     assert app.test_client().get("/ha/").status_code == 200
     with app.app_context():
@@ -214,7 +214,7 @@ def test_prefix_by_key(make_app: Any, formed: FakeAgent) -> None:
     assert (config.peer_path, config.pair_path) == ("/ha/peer", "/ha/pair")
 
 
-def test_host_registers_the_blueprint(tmp_path: Path, formed: FakeAgent) -> None:
+def test_the_host_may_register_the_blueprint_itself(tmp_path: Path, formed: FakeAgent) -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="1")
     cluster = HSMXCluster(app, permission=lambda action: True, register_blueprint=False)
@@ -227,7 +227,7 @@ def test_host_registers_the_blueprint(tmp_path: Path, formed: FakeAgent) -> None
         assert cluster.agent_config().peer_path == "/admin/pair-of-gateways/peer"
 
 
-def test_own_prefix_contradicts_the_key(make_app: Any) -> None:
+def test_a_url_prefix_is_refused_if_the_host_registers_the_blueprint(make_app: Any) -> None:
     with pytest.raises(ConfigError, match=ConfigVars.URL_PREFIX):
         make_app(HSMX_CLUSTER_URL_PREFIX="/ha", register_blueprint=False)
 
@@ -240,32 +240,32 @@ def database_url(app: Flask) -> str | None:
         return flask_hsmx_cluster.extension.agent_config().database_url
 
 
-def test_without_database(make_app: Any) -> None:
+def test_the_database_url_is_none_without_a_database(make_app: Any) -> None:
     assert database_url(make_app()) is None
 
 
-def test_plain_engine(make_app: Any) -> None:
+def test_the_database_url_is_read_from_an_engine(make_app: Any) -> None:
     assert database_url(make_app(db=create_engine(URL))) == URL
 
 
-def test_flask_sqlalchemy(make_app: Any) -> None:
+def test_the_database_url_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
     db = SQLAlchemy()
     app = make_app(db=db, SQLALCHEMY_DATABASE_URI=URL)
     db.init_app(app)
     assert database_url(app) == URL
 
 
-def test_database_url_beats_db(make_app: Any) -> None:
+def test_a_configured_database_url_overrides_db(make_app: Any) -> None:
     other = "postgresql+psycopg://agent@/hsmx"
     assert database_url(make_app(db=create_engine(URL), HSMX_CLUSTER_DATABASE_URL=other)) == other
 
 
-def test_strange_database(make_app: Any) -> None:
+def test_a_db_of_a_wrong_type_is_refused(make_app: Any) -> None:
     with pytest.raises(ConfigError, match="SQLAlchemy"):
         make_app(db="sqlite://")
 
 
-def test_base_template_of_the_host(tmp_path: Path, make_app: Any, formed: FakeAgent) -> None:
+def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, formed: FakeAgent) -> None:
     templates = tmp_path / "templates"
     (templates / "hsmx_cluster").mkdir(parents=True)
     (templates / "frame.html").write_text(
@@ -283,7 +283,7 @@ def test_base_template_of_the_host(tmp_path: Path, make_app: Any, formed: FakeAg
     assert client.get(PREFIX + "/events").text == "our own list"
 
 
-def test_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_an_operators_action_sends_its_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
     heard: list[tuple[object, int]] = []
 
     def listener(sender: object, revision: int) -> None:

@@ -14,13 +14,15 @@ from flask_hsmx_cluster.status.next_step import next_step
 from ..fault_table import RECORDINGS, Row, read_rows
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
-from .test_status_page import filled, texts
+from .test_status_page import find_texts, primary_buttons
 
 STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.read_text().splitlines())}
 
 
 @pytest.mark.parametrize("row", read_rows(), ids=str)
-def test_a_fault_shows_what_the_table_states(client: Any, formed: FakeAgent, monkeypatch: Any, row: Row) -> None:
+def test_each_fault_shows_the_texts_of_the_fault_table(
+    client: Any, formed: FakeAgent, monkeypatch: Any, row: Row
+) -> None:
     status = formed.verb_status() | STATUSES[str(row)]
     status["alarms"] = fold([alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status)
     status["next_step"] = next_step(status)
@@ -28,9 +30,9 @@ def test_a_fault_shows_what_the_table_states(client: Any, formed: FakeAgent, mon
 
     monkeypatch.setattr(formed, "verb_status", lambda: status)
     page = client.get(PREFIX + "/").text
-    assert texts(r"<h1.*?>(.*?)</h1>", page) == [row.headline]
-    assert [button.removesuffix(" …") for button in filled(client)] == [row.button]
-    shown = set(re.findall(r'class="hsmx-alarm [^>]*data-key="(.*?)"', page))
+    assert find_texts(r"<h1.*?>(.*?)</h1>", page) == [row.headline]
+    assert [button.removesuffix(" …") for button in primary_buttons(client)] == [row.button]
+    alarm_keys = set(re.findall(r'class="hsmx-alarm [^>]*data-key="(.*?)"', page))
     folded = set(re.findall(r'<li data-key="(.*?)"', page))
-    assert shown == {alarm["key"] for alarm in status["alarms"]} - folded
+    assert alarm_keys == {alarm["key"] for alarm in status["alarms"]} - folded
     assert folded >= set(row.folded)

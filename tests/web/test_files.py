@@ -41,17 +41,18 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
     assert text in unescape(part)
     assert f"hsmx-message hsmx-{kind}" in part
     assert "<broke>" not in part
-    said = app.test_cli_runner().invoke(args=["cluster", "files", "status"])
-    assert said.exit_code == 0 and text in said.output, said.output
+    result = app.test_cli_runner().invoke(args=["cluster", "files", "status"])
+    assert result.exit_code == 0, result.output
+    assert text in result.output, result.output
 
 
-def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_the_files_section_is_omitted_without_declared_directories(client: Any, app: Flask, formed: FakeAgent) -> None:
     assert not client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"].strip()
     assert "No files are replicated" in client.get(PREFIX + "/files").text
 
 
 @pytest.mark.parametrize(
-    ("database", "trees", "said"),
+    ("database", "trees", "expected"),
     [
         (False, False, "Only the addresses are shared"),
         (True, False, "Files are not replicated"),
@@ -59,14 +60,14 @@ def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, form
         (True, True, ""),
     ],
 )
-def test_what_is_not_replicated_is_said_and_nothing_else(
-    client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, said: str
+def test_the_notice_names_only_unreplicated_data(
+    client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, expected: str
 ) -> None:
     formed.data = data_status() if database else None
     formed.files = files(tree("synchronised")) if trees else None
     for text in (client.get(PREFIX + "/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output):
-        assert said in text
-        assert ("not replicated" in text) == bool(said)
+        assert expected in text
+        assert ("not replicated" in text) == bool(expected)
 
 
 def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Flask, formed: FakeAgent) -> None:
@@ -81,5 +82,5 @@ def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Fl
     assert ("files_allow", {"tree": "portal"}) in formed.calls
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
     assert ("files_sync", {}) in formed.calls
-    said = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
-    assert "Deletions approved: 300" in said.output, said.output
+    result = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
+    assert "Deletions approved: 300" in result.output, result.output

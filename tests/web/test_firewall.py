@@ -27,7 +27,7 @@ def run(app: Flask, *arguments: str) -> tuple[int, str]:
 
 def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, formed: FakeAgent) -> None:
     text = client.get(PAGE).text
-    for shown in (
+    for expected in (
         "22/tcp",
         "80/tcp",
         "5432/tcp",
@@ -37,13 +37,13 @@ def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, 
         "iptables -I INPUT -s 172.31.0.2/32 -p udp --dport 5555",
         "ip saddr 192.168.254.2 tcp dport 22 accept",
     ):
-        assert shown in text, shown
+        assert expected in text, expected
     assert "873" not in text
     assert '<form method="get"' not in text
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
 
 
-def test_a_mixed_pair_is_told_why_there_are_two(client: FlaskClient, formed: FakeAgent) -> None:
+def test_mixed_firmware_versions_explain_both_file_ports(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware = "5.2.02"
     text = client.get(PAGE).text
     assert "873/tcp" in text
@@ -52,7 +52,7 @@ def test_a_mixed_pair_is_told_why_there_are_two(client: FlaskClient, formed: Fak
     assert "Keep both open" in text
 
 
-def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeAgent) -> None:
+def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware = "5.2.02"
     formed.file_ports = {"ssh": 2222, "rsync": 8730}
     text = client.get(PAGE).text
@@ -61,7 +61,7 @@ def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeA
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 
 
-def test_before_there_is_a_cluster_the_addresses_are_asked_for(client: FlaskClient, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_page_asks_for_the_peer_addresses(client: FlaskClient, agent: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
     text = client.get(PAGE).text
     assert "Addresses of the other gateway" in text
@@ -72,7 +72,7 @@ def test_before_there_is_a_cluster_the_addresses_are_asked_for(client: FlaskClie
     assert agent.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
 
 
-def test_what_lets_in_more_is_said(client: FlaskClient, formed: FakeAgent) -> None:
+def test_overly_permissive_rules_are_reported(client: FlaskClient, formed: FakeAgent) -> None:
     formed.findings = [Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False)]
     formed.firewall_closes = False
     text = client.get(PAGE).text
@@ -83,20 +83,22 @@ def test_what_lets_in_more_is_said(client: FlaskClient, formed: FakeAgent) -> No
     assert "could not be read" in client.get(PAGE).text
 
 
-def test_rest_answers_the_same(client: FlaskClient, formed: FakeAgent) -> None:
-    told = client.get(f"{PREFIX}/api/firewall").get_json()
-    assert {(rule["port"], rule["source"]) for rule in told["rules"]} == {
+def test_the_rest_api_returns_the_firewall_rules(client: FlaskClient, formed: FakeAgent) -> None:
+    report = client.get(f"{PREFIX}/api/firewall").get_json()
+    assert {(rule["port"], rule["source"]) for rule in report["rules"]} == {
         (port, source) for port in (80, 22, 5432, 5555) for source in ("192.168.254.2", "172.31.0.2")
     }
     assert len(client.get(f"{PREFIX}/api/firewall?peer=10.0.0.9").get_json()["rules"]) == 4
 
 
 @pytest.mark.parametrize("path", [PAGE, f"{PREFIX}/api/firewall"])
-def test_who_may_not_look_sees_nothing(make_app: Callable[..., Flask], formed: FakeAgent, path: str) -> None:
+def test_the_firewall_page_needs_the_view_permission(
+    make_app: Callable[..., Flask], formed: FakeAgent, path: str
+) -> None:
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
 
-def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
+def test_the_command_prints_the_firewall_rules(app: Flask, formed: FakeAgent) -> None:
     code, text = run(app, "rules")
     assert code == 0
     assert "22/tcp  192.168.254.2" in text
@@ -112,7 +114,7 @@ def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     assert "Name one." in text
 
 
-def test_the_command_line_before_there_is_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_command_needs_the_peer_addresses(app: Flask, agent: FakeAgent) -> None:
     assert run(app, "rules")[0] == 1
     code, text = run(app, "rules", "--peer", "10.99.0.2")
     assert code == 0

@@ -17,7 +17,7 @@ NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
 JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
 
 
-def test_two_clear_ways(client: Any, agent: FakeAgent) -> None:
+def test_an_unclustered_gateway_offers_create_and_join(client: Any, agent: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     assert "Create a cluster on this gateway" in page
     assert "Join a cluster" in page
@@ -34,14 +34,16 @@ def test_two_clear_ways(client: Any, agent: FakeAgent) -> None:
         ("http://localhost", "127.0.0.1", ""),
     ],
 )
-def test_the_port_of_this_page_is_proposed(client: Any, agent: FakeAgent, base: str, browser: str, why: str) -> None:
+def test_the_port_that_received_the_request_is_proposed(
+    client: Any, agent: FakeAgent, base: str, browser: str, why: str
+) -> None:
     host = base.removeprefix("http://")
     page = client.get(PREFIX + "/create", headers={"Host": host}, environ_overrides={"REMOTE_ADDR": browser}).text
     assert value(page, "vip0-port") == ("lan0" if why else "")
     assert (why in page) if why else ("Proposed because" not in page)
 
 
-def test_create(client: Any, agent: FakeAgent) -> None:
+def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
     assert answer.status_code == 200
     assert answer.headers["Cache-Control"] == "no-store"
@@ -58,13 +60,13 @@ def test_create(client: Any, agent: FakeAgent) -> None:
     assert CODE in client.post(PREFIX + "/pairing-code").text
 
 
-def test_create_again_leads_to_the_cluster(client: Any, formed: FakeAgent) -> None:
+def test_a_second_create_redirects_to_the_status_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
     assert client.get(PREFIX + "/create").status_code == REDIRECT
     assert client.get(PREFIX + "/join").status_code == REDIRECT
 
 
-def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:
+def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) -> None:
     agent.findings = [Finding("virtual_ip_in_use", "02:11 answers.", "Find it.", "virtual_ips.0.address")]
     answer = client.post(PREFIX + "/create", data={**NEW, "lease_s": "7"})
     assert answer.status_code == 422
@@ -75,13 +77,13 @@ def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:
     assert "prefix length" in messages(answer.text, "vip0-address")
 
 
-def test_create_check_only(client: Any, agent: FakeAgent) -> None:
+def test_the_check_button_creates_no_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data={**NEW, "action": "check"})
     assert "The virtual IP is free." in answer.text
     assert agent.settings is None
 
 
-def test_join(client: Any, agent: FakeAgent) -> None:
+def test_the_join_form_joins_a_cluster(client: Any, agent: FakeAgent) -> None:
     data = {**JOIN, "backup-port": "back0", "backup-address": "172.31.0.1/30", "address": " 192.168.254.2:8080 "}
     assert client.post(PREFIX + "/join", data=data).status_code == 303
     assert agent.calls[-1] == (
@@ -100,7 +102,7 @@ def test_join(client: Any, agent: FakeAgent) -> None:
     assert "gateway-b is active" in page
 
 
-def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, agent: FakeAgent) -> None:
+def test_replication_warnings_are_shown_after_joining(client: Any, agent: FakeAgent) -> None:
     agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
     assert "no certificate. Wait." in client.post(PREFIX + "/join", data=JOIN, follow_redirects=True).text
 
@@ -120,7 +122,7 @@ def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, age
         ("backup-port", "back0", "Enter the address on back0"),
     ],
 )
-def test_join_field_checks(client: Any, agent: FakeAgent, name: str, text: str, message: str) -> None:
+def test_the_join_form_validates_its_fields(client: Any, agent: FakeAgent, name: str, text: str, message: str) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, name: text})
     assert answer.status_code == 422
     field = "backup-address" if name == "backup-port" else name
@@ -129,14 +131,14 @@ def test_join_field_checks(client: Any, agent: FakeAgent, name: str, text: str, 
     assert "join" not in dict(agent.calls)
 
 
-def test_join_with_a_wrong_code(client: Any, agent: FakeAgent) -> None:
+def test_a_wrong_pairing_code_is_reported(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, "code": "WRONG"})
     assert answer.status_code == 403
     assert "The code is wrong or has expired." in answer.text[answer.text.index('id="code-messages"') :]
     assert value(answer.text, "sync-address") == "192.168.254.1/30"
 
 
-def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
+def test_findings_of_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> None:
     agent.findings = [
         Finding("clock", "The clocks differ by 9 s.", "Set them."),
         Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
@@ -148,7 +150,7 @@ def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
     assert agent.settings is None
 
 
-def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, agent: FakeAgent) -> None:
+def test_a_refused_join_lists_blocking_findings_before_warnings(client: Any, agent: FakeAgent) -> None:
     agent.findings = [
         Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
         Finding("table_missing", "voucher does not exist.", "Migrate."),
@@ -164,20 +166,20 @@ def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, ag
             "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}},
         },
     )
-    told = answer.json["error"]
-    assert told["message"].endswith("voucher does not exist.")
-    assert told["remedy"] == "Migrate."
-    assert [one["key"] for one in told["findings"]] == ["table_missing", "clock_difference"]
+    error = answer.json["error"]
+    assert error["message"].endswith("voucher does not exist.")
+    assert error["remedy"] == "Migrate."
+    assert [finding["key"] for finding in error["findings"]] == ["table_missing", "clock_difference"]
 
 
-def test_join_without_answer(client: Any, agent: FakeAgent) -> None:
+def test_an_unreachable_peer_is_reported_on_join(client: Any, agent: FakeAgent) -> None:
     agent.refusals["join"] = PeerUnavailable("192.168.254.2 does not answer.", "Check the cable.")
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 502
     assert "Check the cable." in answer.text
 
 
-def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any, agent: FakeAgent) -> None:
+def test_an_unfinished_join_is_shown_and_can_be_cancelled(client: Any, agent: FakeAgent) -> None:
     assert "Cancel joining" not in client.get(PREFIX + "/").text
     agent.alarms = [
         {

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import flask_hsmx_cluster
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster import features, user
 from flask_hsmx_cluster.core.health.titles import EVENT_TITLES
 from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
@@ -45,19 +45,25 @@ def pair(formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
         world.close()
 
 
-def plain(html: str) -> str:
+def strip_tags(html: str) -> str:
     return " ".join(unescape(re.sub("<[^>]+>", "", html)).split())
 
 
 def test_the_status_page_says_why_the_role_moved_and_links_the_incident(client: Any, pair: Pair) -> None:
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     page = client.get(f"{PREFIX}/").text
-    assert "B took over. Outage: 164 ms. Reason: A is gone: silent on all paths for 131 ms." in plain(page)
+    assert "B took over. Outage: 164 ms. Reason: A is gone: silent on all paths for 131 ms." in strip_tags(page)
     assert all(f"hsmx-bar-{state}" in page for state in ("active", "passive", "off"))
     [link] = re.findall(r'class="hsmx-mark [^"]*" href="([^"]+)"', page)
-    incident = plain(client.get(link).text)
-    for told in ("Outage 164 ms", "21:02:00.002", "Asia/Tokyo", "5 of 5 probes unanswered", "The agent has started"):
-        assert told in incident
+    incident = strip_tags(client.get(link).text)
+    for expected in (
+        "Outage 164 ms",
+        "21:02:00.002",
+        "Asia/Tokyo",
+        "5 of 5 probes unanswered",
+        "The agent has started",
+    ):
+        assert expected in incident
 
 
 def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, formed: FakeAgent) -> None:
@@ -82,10 +88,12 @@ def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: An
     for query in ("", "?span=hour", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30):
         page = client.get(f"{PREFIX}/history{query}").text
         assert page.count('class="hsmx-mean" d="M') == 4
-        assert all(told in plain(page) for told in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B"))
+        assert all(
+            expected in strip_tags(page) for expected in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B")
+        )
 
 
-def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) -> None:
+def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> None:
     with user.acting("<i>ann"):
         pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")
     events = client.get(f"{PREFIX}/events").text
@@ -97,7 +105,7 @@ def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) ->
     assert "Alarm cleared: other gateway unreachable" in events
 
 
-def test_a_wrong_link_is_explained(client: Any, pair: Pair) -> None:
+def test_an_unknown_incident_id_is_explained(client: Any, pair: Pair) -> None:
     assert client.get(f"{PREFIX}/history/incidents/x").status_code == 404
     assert "no record of incident" in client.get(f"{PREFIX}/history/incidents/00000000-7").text
     assert client.get(f"{PREFIX}/api/history/incident?id=x").status_code == 400
@@ -109,7 +117,7 @@ def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pai
     assert viewer.get(f"{PREFIX}/{path}").status_code == 403
     response = client.get(f"{PREFIX}/{path}")
     assert response.headers["Content-Disposition"].startswith("attachment; filename=cluster-support-")
-    assert [one["status"]["node"]["name"] for one in response.json["gateways"]] == ["gateway-2", "gateway-1"]
+    assert [entry["status"]["node"]["name"] for entry in response.json["gateways"]] == ["gateway-2", "gateway-1"]
 
 
 def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,12 +129,16 @@ def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: p
     assert link in client.get(f"{PREFIX}/status.json?parts=1").json["parts"]["headline"]
     assert link not in make_app(permission=lambda action: action == "view").test_client().get(f"{PREFIX}/").text
     printed = json.loads(app.test_cli_runner().invoke(args=["cluster", "support", "--json"]).stdout)
-    for found in (client.get(f"{PREFIX}/history/support").json, client.get(f"{PREFIX}/api/support").json, printed):
-        [own] = found["gateways"]
-        assert found["agent_error"]["code"] == "agent_unavailable"
+    for support_file in (
+        client.get(f"{PREFIX}/history/support").json,
+        client.get(f"{PREFIX}/api/support").json,
+        printed,
+    ):
+        [own] = support_file["gateways"]
+        assert support_file["agent_error"]["code"] == "agent_unavailable"
         assert own["versions"]["firmware"] == "5.2.03"
         assert own["journal"]["systemd"] == ["It failed: [redacted], [redacted], [redacted]"]
-        assert [one["part"] for one in found["missing"]] == [
+        assert [entry["part"] for entry in support_file["missing"]] == [
             "everything",
             "status",
             "settings",
@@ -138,9 +150,9 @@ def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: p
 
 def test_the_support_file_asks_the_host_for_its_version(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "journal", list)
-    for version, told in ((lambda: "6.0", "6.0"), (lambda: 1 / 0, "cannot be had")):
-        found = make_app(firmware_version=version).test_client().get(f"{PREFIX}/api/support").json
-        assert told in found["gateways"][0]["versions"]["firmware"]
+    for version, expected in ((lambda: "6.0", "6.0"), (lambda: 1 / 0, "cannot be had")):
+        support_file = make_app(firmware_version=version).test_client().get(f"{PREFIX}/api/support").json
+        assert expected in support_file["gateways"][0]["versions"]["firmware"]
 
 
 def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
@@ -148,9 +160,9 @@ def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
 ) -> None:
     monkeypatch.setattr(machine, "journal", list)
     formed.refusals["status"] = RequestRefused("The node store is damaged.")
-    said = run("support", "--output", str(tmp_path / "file")).stdout
-    assert "status. The node store is damaged." in said
-    assert "as root: journalctl" in said
+    output = run("support", "--output", str(tmp_path / "file")).stdout
+    assert "status. The node store is damaged." in output
+    assert "as root: journalctl" in output
     assert json.loads((tmp_path / "file").read_text())["agent_error"]["message"] == "The node store is damaged."
 
 
@@ -159,14 +171,16 @@ def test_an_agent_that_stops_answering_is_not_asked_again(
 ) -> None:
     monkeypatch.setattr(machine, "journal", lambda: ["Killed"])
     formed.refusals["support_part"] = AgentUnavailable("The agent did not answer within 15 s.")
-    found = client.get(f"{PREFIX}/api/support").json
+    support_file = client.get(f"{PREFIX}/api/support").json
     assert [verb for verb, _ in formed.calls] == ["status", "support_part"]
-    assert found["gateways"][0]["journal"]["systemd"] == ["Killed"]
-    assert "15 s" in found["agent_error"]["message"]
-    assert ("gateway-b", "events") in {(one["gateway"], one["part"]) for one in found["missing"]}
+    assert support_file["gateways"][0]["journal"]["systemd"] == ["Killed"]
+    assert "15 s" in support_file["agent_error"]["message"]
+    assert ("gateway-b", "events") in {(entry["gateway"], entry["part"]) for entry in support_file["missing"]}
 
 
-def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path) -> None:
+def test_commands_and_rest_api_return_the_history(
+    run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path
+) -> None:
     assert "B took over (outage 164 ms)" in run("history").stdout
     assert "Outage: 164 ms. Measured by B" in run("incident").stdout
     assert "Round trip: latest 0.4 ms" in run("graphs", "--span", "month").stdout
@@ -186,14 +200,14 @@ def test_page_and_command_list_a_time_without_an_active_gateway(
     pair.now += 540
     pair.run(2)
     printed = run("history", "--span", "month").stdout
-    for shown in (plain(client.get(f"{PREFIX}/history").text), printed):
-        assert "No gateway was active for up to 10 min" in shown
+    for output in (strip_tags(client.get(f"{PREFIX}/history").text), printed):
+        assert "No gateway was active for up to 10 min" in output
     assert "B: Active: 4 min 1 s; Passive: 2 min; Off or unreachable: 10 min" in printed, "nothing after now counts"
 
 
 def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/events").text
-    for told in (
+    for expected in (
         "Event 120",
         "10.0.0.100 silent on lan0",
         "before=71",
@@ -201,16 +215,16 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
         "Alarm: no heartbeats",
         "Of a later version",
     ):
-        assert told in page
+        assert expected in page
     assert "alarm_path" not in page
     assert "of_a_later_version" not in page
     assert "Event 70" in client.get(PREFIX + "/events?before=71").text
     assert client.get(PREFIX + "/events?before=drop%20table").status_code == 200
 
 
-def test_short_times_are_written_in_one_way() -> None:
-    assert text.milliseconds is rehearsal_text.milliseconds is format_milliseconds
-    assert [text.milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
+def test_short_durations_are_formatted_with_a_fitting_unit() -> None:
+    assert text.format_milliseconds is rehearsal_text.format_milliseconds is format_milliseconds
+    assert [format_milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
         "–",
         "0.3 ms",
         "3 ms",
@@ -222,6 +236,7 @@ def test_short_times_are_written_in_one_way() -> None:
 
 
 def test_every_kind_of_event_has_a_title() -> None:
+    features.load("titles")
     recorded = re.compile(r'(?:record|store_event|note|DataEvent)\(\s*"(\w+)",')
     package = Path(flask_hsmx_cluster.__file__).parent
     kinds = {kind for path in package.rglob("*.py") for kind in recorded.findall(path.read_text())}

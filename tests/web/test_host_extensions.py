@@ -51,7 +51,7 @@ def with_babel(app: Flask) -> None:
     Babel(app, locale_selector=lambda: request.accept_languages.best_match(["de", "en"]))
 
 
-def test_babel_and_commands(app: Flask, run: Any, agent: FakeAgent) -> None:
+def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) -> None:
     with_babel(app)
     assert CODE in run(*CREATE).stdout
     agent.form()
@@ -59,7 +59,7 @@ def test_babel_and_commands(app: Flask, run: Any, agent: FakeAgent) -> None:
         assert run(command).stdout
 
 
-def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
+def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
@@ -119,7 +119,7 @@ def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed,
     assert "sentences" not in rest.json
 
 
-def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
+def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) -> None:
     from flask_security import Security, SQLAlchemyUserDatastore, current_user
     from flask_security.models import fsqla_v3
 
@@ -159,7 +159,9 @@ def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
 
 @pytest.mark.parametrize("propagate", [False, True])
 @pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
-def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, propagate: bool) -> None:
+def test_a_refused_write_in_a_rest_resource_is_explained(
+    embed: Any, agent: FakeAgent, package: str, propagate: bool
+) -> None:
     rest = import_module(package)
 
     class Voucher(rest.Resource):
@@ -177,7 +179,7 @@ def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, p
     assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
 
 
-def test_a_refused_write_behind_the_catch_all_handler_of_an_api(embed: Any, agent: FakeAgent) -> None:
+def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(embed: Any, agent: FakeAgent) -> None:
     from flask_restx import Api, Resource
 
     class Voucher(Resource):
@@ -191,7 +193,7 @@ def test_a_refused_write_behind_the_catch_all_handler_of_an_api(embed: Any, agen
     assert app.test_client().delete("/voucher").json["error"]["code"] == "not_active"
 
 
-def test_talisman(embed: Any, formed: FakeAgent) -> None:
+def test_pages_work_with_flask_talisman(embed: Any, formed: FakeAgent) -> None:
     from flask_talisman import Talisman
 
     app, _ = embed(
@@ -210,7 +212,7 @@ def test_talisman(embed: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("limits", ["default_limits", "application_limits"])
-def test_limiter(embed: Any, formed: FakeAgent, limits: str) -> None:
+def test_flask_limiter_exempts_the_peer_endpoints(embed: Any, formed: FakeAgent, limits: str) -> None:
     from flask_limiter import Limiter
     from flask_limiter.util import get_remote_address
 

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
-from .test_access import rules
+from .test_access import blueprint_rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
@@ -39,23 +39,23 @@ READERS = {
 
 
 @pytest.mark.parametrize("how", READERS)
-def test_a_host_that_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
-    seen: list[Any] = []
-    app.before_request(lambda: seen.append(READERS[how]()))
+def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
+    bodies: list[Any] = []
+    app.before_request(lambda: bodies.append(READERS[how]()))
     post(app.test_client(), "maintenance", on=True, duration_s=120)
     assert formed.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
     assert answers_the_peer(app)
     app.test_client().post(f"{PREFIX}/leave", data={"force": "y"})
     assert ("leave", {"force": True}) in formed.calls
-    assert any(seen)
+    assert any(bodies)
 
 
-def test_a_host_that_reads_before_us(app: Flask, agent: FakeAgent) -> None:
+def test_requests_work_if_the_host_reads_the_body_first(app: Flask, agent: FakeAgent) -> None:
     with request_started.connected_to(lambda app: request.get_data(), app):
         assert answers_the_peer(app)
 
 
-def test_a_reading_host_with_a_name_and_a_limit(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_messages_pass_a_host_with_a_server_name_and_a_size_limit(make_app: Any, agent: FakeAgent) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
     assert answers_the_peer(app)
@@ -63,7 +63,7 @@ def test_a_reading_host_with_a_name_and_a_limit(make_app: Any, agent: FakeAgent)
 
 
 @pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
-def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
+def test_a_consumed_body_is_not_treated_as_empty(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
     answer = client.post(
         f"{PREFIX}/api/leave",
         json={"force": True},
@@ -76,7 +76,9 @@ def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server:
 
 
 @pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
-def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, status: int) -> None:
+def test_a_chunked_peer_message_is_read_only_up_to_the_limit(
+    client: Any, agent: FakeAgent, size: int, status: int
+) -> None:
     sent = BytesIO(bytes(size))
     answer = client.post(
         f"{PREFIX}/peer",
@@ -88,10 +90,10 @@ def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, st
 
 
 @pytest.mark.parametrize("config", [{"WTF_CSRF_ENABLED": False}, {"WTF_CSRF_FIELD_NAME": "_token"}], ids=str)
-def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
+def test_forms_contain_and_require_a_csrf_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
     app = make_app(TESTING=False, **config)
     client = app.test_client()
-    for method, path in rules(app):
+    for method, path in blueprint_rules(app):
         if method == "POST":
             answer = client.post(path, data={"on": "1", "sure": "y"}, headers={"Origin": "http://other.example"})
             assert answer.status_code < 500, path
@@ -100,7 +102,7 @@ def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, confi
     assert client.post(f"{PREFIX}/leave", data=token).status_code == 303
 
 
-def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
+def test_a_missing_secret_key_is_explained(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
     assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
@@ -109,7 +111,9 @@ def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
-def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Exception], status: int) -> None:
+def test_a_blueprints_error_handler_decides_the_status_of_a_refused_write(
+    app: Flask, formed: FakeAgent, kind: type[Exception], status: int
+) -> None:
     shop = Blueprint("shop", __name__)
     shop.add_url_rule("/voucher", "voucher", write_through_an_engine)
     shop.register_error_handler(kind, lambda error: ("sorry", 500))
@@ -117,7 +121,9 @@ def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Ex
     assert app.test_client().get("/voucher").status_code == status
 
 
-def test_a_receiver_that_needs_a_request(run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_signal_receiver_does_not_fail_the_command(
+    run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture
+) -> None:
     with signals.settings_saved.connected_to(lambda app, revision: request.remote_addr):
         assert CODE in run(*CREATE).stdout
     assert "A receiver of the signal" in caplog.text
@@ -153,10 +159,10 @@ def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, firs
         HSMXCluster(host, allow_unprotected=True)
     assert flask_cluster(host, "--site", "sea", "nodes").output == f"{host.name} at sea\nthree nodes\n"
     assert '"role": "active"' in flask_cluster(host, "status", "--json").output
-    told = flask_cluster(host, "--help").output
-    assert "nodes" in told
-    assert "failover" in told
-    assert "of the same name: status." in told
+    output = flask_cluster(host, "--help").output
+    assert "nodes" in output
+    assert "failover" in output
+    assert "of the same name: status." in output
 
 
 def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAgent) -> None:
@@ -193,7 +199,7 @@ def test_help_needs_no_app(create_app: Any) -> None:
     assert "--virtual-ip" in done.output
 
 
-def test_other_commands_load_next_to_nothing_of_ours() -> None:
+def test_other_flask_commands_import_few_of_our_modules() -> None:
     script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout
     assert set(re.findall(r"flask_hsmx_cluster\.(\S+)", loaded)) == {"entry_point", "version"}

@@ -18,7 +18,8 @@ from sqlalchemy import make_url
 
 from flask_hsmx_cluster import ConfigError
 from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.extension import agent_config, state
+from flask_hsmx_cluster.extension import agent_config
+from flask_hsmx_cluster.replication.host_app import host_database
 from flask_hsmx_cluster.replication.scope import Scope
 
 from .conftest import PREFIX
@@ -46,7 +47,9 @@ def answers_the_peer(app: Flask) -> bool:
     ids=lambda config: next(iter(config)),
 )
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
-def test_configuration(make_app: Any, agent: FakeAgent, config: dict[str, Any]) -> None:
+def test_the_peer_endpoints_work_with_each_flask_configuration(
+    make_app: Any, agent: FakeAgent, config: dict[str, Any]
+) -> None:
     app = make_app(**config)
     with app.app_context():
         assert agent_config().peer_path == f"{PREFIX}/peer"
@@ -83,7 +86,7 @@ def test_a_host_with_subdomains_and_a_log_answers_the_peer(make_app: Any, agent:
 
 
 @pytest.mark.parametrize("root", ["/firmware", "firmware/"])
-def test_application_root(make_app: Any, root: str) -> None:
+def test_the_peer_path_includes_the_application_root(make_app: Any, root: str) -> None:
     with make_app(APPLICATION_ROOT=root).app_context():
         assert agent_config().peer_path == f"/firmware{PREFIX}/peer"
 
@@ -96,7 +99,7 @@ def test_untrusted_hosts_reach_nothing_else(make_app: Any, agent: FakeAgent) -> 
     assert client.get(f"{PREFIX}/peer", base_url="http://192.168.254.1").status_code == 400
 
 
-def test_a_url_that_needs_a_request(make_app: Any) -> None:
+def test_the_peer_path_is_built_without_the_hosts_url_defaults(make_app: Any) -> None:
     app = make_app()
     app.url_defaults(lambda endpoint, values: abort(400))
     with app.app_context():
@@ -112,11 +115,11 @@ def with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Fl
     return app, db
 
 
-def test_the_only_database_is_a_bind(make_app: Any) -> None:
+def test_a_single_bind_is_used_as_the_shared_database(make_app: Any) -> None:
     app, db = with_binds(make_app, {"main": URL})
     with app.app_context():
         assert agent_config().database_url == URL
-        assert state().tables() is db.metadatas["main"]
+        assert host_database().tables() is db.metadatas["main"]
         assert "voucher" in agent_config().scope
 
 
@@ -128,12 +131,12 @@ def test_the_only_database_is_a_bind(make_app: Any) -> None:
         ({"cluster": "local"}, []),
     ],
 )
-def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
+def test_a_table_of_a_second_database_is_reported(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
     app, db = with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
     db.metadatas["radius"].tables["voucher"].info.update(info)
     with app.app_context():
         scope = Scope.from_json(agent_config().scope)
-        assert scope.findings == state().coverage().warnings
+        assert scope.findings == host_database().coverage().warnings
     assert not scope.tables
     assert [finding.blocking for finding in scope.findings] == blocking
 
@@ -141,7 +144,7 @@ def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, st
 def test_a_bind_of_the_same_database_is_shared(make_app: Any) -> None:
     app, _ = with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
     with app.app_context():
-        assert state().declared().scope.shared_names() == [("public", "voucher")]
+        assert host_database().declared().scope.shared_names() == [("public", "voucher")]
 
 
 LITE = f"""
@@ -160,11 +163,11 @@ with app.app_context():
 
 def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
     pytest.importorskip("flask_sqlalchemy_lite")  # it needs more than the lowest SQLAlchemy
-    told = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
-    assert Scope.from_json(told).shared_names() == [("public", "guest")]
+    output = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
+    assert Scope.from_json(output).shared_names() == [("public", "guest")]
 
 
-def test_several_binds_and_no_default(make_app: Any) -> None:
+def test_several_binds_without_a_default_are_refused(make_app: Any) -> None:
     binds = {"main": URL, "log": "sqlite://"}
     app, _ = with_binds(make_app, binds)
     with app.app_context(), pytest.raises(ConfigError, match="main, log") as caught:
@@ -183,7 +186,7 @@ def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         ("import no_such_module", "No module named 'no_such_module' ({file}, line 1)"),
         ("import os\napp = os.environ['FIRMWARE_KEY']", "KeyError: 'FIRMWARE_KEY' ({file}, line 2)"),
@@ -191,7 +194,9 @@ def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
     ],
     ids=["import", "variable", "syntax"],
 )
-def test_an_app_that_cannot_be_loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, told: str) -> None:
+def test_an_app_that_fails_to_load_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, expected: str
+) -> None:
     file = tmp_path / "broken_firmware.py"
     file.write_text(text)
     monkeypatch.syspath_prepend(str(tmp_path))
@@ -199,11 +204,11 @@ def test_an_app_that_cannot_be_loaded(tmp_path: Path, monkeypatch: pytest.Monkey
     done = CliRunner().invoke(FlaskGroup(), ["--app", "broken_firmware", "cluster", "agent"])
     assert done.exit_code == 1
     assert "Traceback" not in done.output
-    assert told.format(file=file) in done.output
+    assert expected.format(file=file) in done.output
     assert "--environment-file" in done.output
 
 
-def test_a_state_directory_that_cannot_be_written(make_app: Any, tmp_path: Path) -> None:
+def test_an_unwritable_state_directory_is_reported(make_app: Any, tmp_path: Path) -> None:
     (tmp_path / "agent.lock").mkdir()  # root may write any file
     done = make_app().test_cli_runner().invoke(args=["cluster", "agent"])
     assert done.exit_code == 1
@@ -211,7 +216,7 @@ def test_a_state_directory_that_cannot_be_written(make_app: Any, tmp_path: Path)
     assert "chown" in done.output
 
 
-def test_forms_of_the_databases_url(make_app: Any) -> None:
+def test_each_form_of_database_url_is_understood(make_app: Any) -> None:
     for given in (URL, make_url(URL)):
         with make_app(HSMX_CLUSTER_DATABASE_URL=given).app_context():
             assert agent_config().database_url == URL
@@ -219,7 +224,7 @@ def test_forms_of_the_databases_url(make_app: Any) -> None:
         assert agent_config().database_url == "postgresql://hsmx@db/hsmx"
 
 
-def test_a_version_that_cannot_be_had(make_app: Any) -> None:
+def test_an_unreadable_firmware_version_is_reported(make_app: Any) -> None:
     app = make_app(HSMX_CLUSTER_FIRMWARE_VERSION=lambda: {}["version"])
     with app.app_context(), pytest.raises(ConfigError, match="FIRMWARE_VERSION cannot be had: KeyError: 'version'"):
         agent_config()
@@ -237,13 +242,13 @@ def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, m
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_several_binds_and_one_stated(make_app: Any) -> None:
+def test_the_database_url_selects_one_of_several_binds(make_app: Any) -> None:
     app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"}, HSMX_CLUSTER_DATABASE_URL=URL)
     with app.app_context():
         assert isinstance(agent_config(), AgentConfig)
 
 
-def test_a_db_of_another_app(make_app: Any) -> None:
+def test_a_db_of_another_app_is_refused(make_app: Any) -> None:
     with make_app(db=SQLAlchemy()).app_context(), pytest.raises(ConfigError, match="not set up") as caught:
         agent_config()
     assert "init_app" in caught.value.remedy

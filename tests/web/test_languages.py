@@ -22,7 +22,8 @@ def test_the_setting_chooses_the_language_of_pages_only(make_app, formed, langua
     client = app.test_client()
     for path in PAGES:
         page = client.get(PREFIX + path)
-        assert page.status_code == 200 and f'<html lang="{language}"' in page.text, path
+        assert page.status_code == 200, path
+        assert f'<html lang="{language}"' in page.text, path
     page = client.get(f"{PREFIX}/").text.replace("&#39;", "'")
     assert Translator(language).gettext(ALARM) in page
     assert ALARM not in page
@@ -31,7 +32,7 @@ def test_the_setting_chooses_the_language_of_pages_only(make_app, formed, langua
 
 
 @pytest.mark.parametrize(("asked", "shown"), [("fr", "fr"), ("de_CH", "de"), ("ja", "en")])
-def test_flask_babel_goes_before_the_setting(make_app, formed, asked, shown):
+def test_flask_babel_overrides_the_language_setting(make_app, formed, asked, shown):
     from flask_babel import Babel
 
     app = make_app(HSMX_CLUSTER_LANGUAGE="nl")
@@ -44,7 +45,8 @@ def test_pages_below_a_prefix_named_api_are_translated(make_app, formed):
     app = make_app(HSMX_CLUSTER_LANGUAGE="de", HSMX_CLUSTER_URL_PREFIX="/api/cluster")
     assert '<html lang="de"' in app.test_client().get("/api/cluster/").text
     rest = [rule.endpoint for rule in app.url_map.iter_rules() if rule.rule.startswith("/api/cluster/api/")]
-    assert rest and all(endpoint.startswith("hsmx_cluster.api_") for endpoint in rest), "these stay English"
+    assert rest, "these stay English"
+    assert all(endpoint.startswith("hsmx_cluster.api_") for endpoint in rest), "these stay English"
     assert app.test_client().get("/api/cluster/api/status").status_code == 200
 
 
@@ -67,7 +69,7 @@ def test_an_invalid_zone_is_ignored(app, zone):
         assert format_time(0) == expected
 
 
-def test_text_beside_a_time_stays_text(app):
+def test_text_beside_a_time_element_is_escaped(app):
     with app.test_request_context():
         html = gettext("%(who)s at %(when)s", who="<b>", when=moment(0))
     assert html.startswith("&lt;b&gt; at <time ")

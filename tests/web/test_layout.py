@@ -18,7 +18,7 @@ from .scenes import pages, quarantine
 from .test_refusal import host, refused, stands_by
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
-TEMPLATES = Path(flask_hsmx_cluster.__file__).parent / "web/templates"
+PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 #: Jinja's and Flask's own names, which no layout replaces.
 RESERVED = {"self", "super", "loop", "caller", "true", "false", "none", "True", "False", "None", "request", "url_for"}
 
@@ -32,7 +32,7 @@ def app_with(make_app: Any, layout: str, **templates: str) -> Flask:
 
 
 def names_in_our_templates(app: Flask) -> set[str]:
-    tokens = (token for path in TEMPLATES.rglob("*.html") for token in app.jinja_env.lex(path.read_text()))
+    tokens = (token for path in PACKAGE.rglob("*.html") for token in app.jinja_env.lex(path.read_text()))
     return {text for _line, kind, text in tokens if kind == "name" and not text.startswith("hsmx")} - RESERVED
 
 

@@ -18,8 +18,11 @@ PAGE = f"{PREFIX}/promise"
 REST = f"{PREFIX}/api/promise"
 
 
-def told(client: FlaskClient) -> dict[str, tuple[int | None, int | None]]:
-    return {one["fault"]: (one["none_ms"], one["two_ms"]) for one in client.get(REST).get_json()["promises"]}
+def fetch_guarantees(client: FlaskClient) -> dict[str, tuple[int | None, int | None]]:
+    return {
+        guarantee["fault"]: (guarantee["none_ms"], guarantee["two_ms"])
+        for guarantee in client.get(REST).get_json()["promises"]
+    }
 
 
 def test_the_page_is_linked_and_has_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
@@ -32,11 +35,11 @@ def test_the_page_is_linked_and_has_each_fault(client: FlaskClient, formed: Fake
     assert "services and hooks" not in text
 
 
-def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeAgent) -> None:
-    quick = told(client)
+def test_guarantees_follow_the_clusters_settings(client: FlaskClient, formed: FakeAgent) -> None:
+    quick = fetch_guarantees(client)
     assert formed.settings is not None
     formed.settings["advanced"].update(heartbeat_ms=1000, lease_s=4)
-    slow = told(client)
+    slow = fetch_guarantees(client)
     assert quick["power_off"][0] == 191
     assert slow["power_off"][0] == 1316
     assert slow["isolation"] == (0, None)
@@ -44,37 +47,37 @@ def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeA
     assert "a heartbeat every 1000 ms and a lease of 4 s" in client.get(PAGE).get_data(as_text=True)
 
 
-def test_it_counts_with_what_the_addresses_wait_for(client: FlaskClient, formed: FakeAgent) -> None:
-    bare = told(client)["power_off"][0]
+def test_guarantees_include_the_waits_for_database_and_services(client: FlaskClient, formed: FakeAgent) -> None:
+    bare = fetch_guarantees(client)["power_off"][0]
     assert bare is not None
     formed.services = {"services": [], "hooks": [], "checks": [], "conntrack": None, "internet": None}
-    assert told(client)["power_off"][0] == bare + 1000
+    assert fetch_guarantees(client)["power_off"][0] == bare + 1000
 
 
 @pytest.mark.parametrize("required, power_off_ms, isolation_ms", [(False, 1191, 1000), (True, 5441, 0)])
-def test_it_counts_with_the_arbiter(
+def test_guarantees_take_the_arbiter_into_account(
     client: FlaskClient, formed: FakeAgent, required: bool, power_off_ms: int, isolation_ms: int
 ) -> None:
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
-    assert told(client)["power_off"] == (power_off_ms, 0)
-    assert told(client)["isolation"] == (0, isolation_ms)
+    assert fetch_guarantees(client)["power_off"] == (power_off_ms, 0)
+    assert fetch_guarantees(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)
     assert "an arbiter. A gateway that loses contact" in text
     assert "both gateways then serve" not in text
     assert "until the fault ends" not in text
 
 
-def test_before_there_is_a_cluster(client: FlaskClient, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_default_guarantees_are_shown(client: FlaskClient, agent: FakeAgent) -> None:
     assert "not in a cluster yet" in client.get(PAGE).get_data(as_text=True)
     assert client.get(REST).get_json()["formed"] is False
 
 
 @pytest.mark.parametrize("path", [PAGE, REST])
-def test_who_may_not_look_sees_nothing(make_app: Callable[..., Flask], formed: FakeAgent, path: str) -> None:
+def test_the_guarantees_need_the_view_permission(make_app: Callable[..., Flask], formed: FakeAgent, path: str) -> None:
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
 
-def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
+def test_the_command_prints_the_guarantees(app: Flask, formed: FakeAgent) -> None:
     run = app.test_cli_runner().invoke
     text = run(args=["cluster", "promise"]).output
     assert "heartbeats every 100 ms and a lease of 2 s" in text

@@ -25,7 +25,7 @@ def alarm(severity, text="The disk is nearly full."):
 
 
 @pytest.mark.parametrize(("proofs", "answer"), [([UNKNOWN], "Unknown."), ([UNKNOWN, FAILED], "No.")])
-def test_the_page_tells_unknown_from_failed(client, formed, proofs, answer):
+def test_the_page_distinguishes_unknown_from_failed_readiness(client, formed, proofs, answer):
     formed.readiness = unready(*proofs)
     assert f"</strong> {answer}" in parts(client)["readiness"]
 
@@ -53,7 +53,7 @@ def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
     assert [arguments for verb, arguments in formed.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
 
 
-def test_ready_answers_503_without_redundancy_while_health_stays(client, formed, monkeypatch):
+def test_without_redundancy_ready_answers_503_and_health_200(client, formed, monkeypatch):
     monkeypatch.setattr(monitoring, "FRESH_S", 0.0)
     assert client.get(f"{PREFIX}/ready").status_code == 200
     formed.readiness = unready(FAILED, UNKNOWN)

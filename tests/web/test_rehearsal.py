@@ -20,7 +20,7 @@ HEADERS = {"X-HSMX-Cluster": "1"}
 
 @pytest.fixture
 def pair(stage):  # noqa: F811
-    servers = [ControlServer(gateway.config, gateway.service) for gateway in stage.world.gateways.values()]
+    servers = [ControlServer(gateway.config, gateway.agent.control) for gateway in stage.world.gateways.values()]
     for server in servers:
         server.start()
     yield stage
@@ -42,26 +42,26 @@ def app(app_of):
     return app_of("A", user=lambda: "<anna>")
 
 
-def words(response) -> str:
+def visible_text(response) -> str:
     assert response.status_code == 200, response.text
     return " ".join(re.sub(r"<[^>]+>", " ", response.text).split())
 
 
-def test_one_press_leads_to_a_sheet_that_the_other_gateway_serves_too(pair, client, app_of):
-    assert "Fail over to B and measure the outage" in words(client.get(PAGE))
+def test_the_begin_button_leads_to_a_sheet_that_both_gateways_serve(pair, client, app_of):
+    assert "Fail over to B and measure the outage" in visible_text(client.get(PAGE))
     pair.go.clear()
     sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
     other = app_of("B").test_client()
     under_way = other.get(sheet)
     assert "data-running" in under_way.text
     assert 'http-equiv="refresh"' in under_way.text
-    assert "Show the progress" in words(other.get(PAGE))
+    assert "Show the progress" in visible_text(other.get(PAGE))
     pair.finish()
     for page in (other.get(sheet), other.get(f"{sheet}/live"), client.get(sheet)):
         assert "data-running" not in page.text
         assert page.text.count("<h1") == 1
         for fact in ("Rehearsal 1 passed", "Who &lt;anna&gt;", "Active at the end A", "By ping, resolution"):
-            assert fact in words(page)
+            assert fact in visible_text(page)
     assert sheet in client.get(PAGE).text
 
 
@@ -69,27 +69,27 @@ def test_a_failure_is_shown_until_it_is_dismissed(pair, client):
     pair.mute.add("B")
     sheet = client.post(f"{PAGE}/begin").location
     pair.finish()
-    shown = words(client.get(sheet))
-    assert "did not answer after the failover to B" in shown
-    assert "Give the role back to A done" in shown
-    assert "Check the services on B skipped" in shown
-    assert "More than" in shown
-    assert "Dismiss the alarm" in words(client.get(PAGE))
-    assert "Dismiss the alarm" not in words(client.post(f"{PAGE}/dismiss", follow_redirects=True))
+    text = visible_text(client.get(sheet))
+    assert "did not answer after the failover to B" in text
+    assert "Give the role back to A done" in text
+    assert "Check the services on B skipped" in text
+    assert "More than" in text
+    assert "Dismiss the alarm" in visible_text(client.get(PAGE))
+    assert "Dismiss the alarm" not in visible_text(client.post(f"{PAGE}/dismiss", follow_redirects=True))
 
 
-def test_it_is_stopped_by_a_button(pair, client):
+def test_the_stop_button_stops_a_rehearsal(pair, client):
     pair.begin_and_hold()
     sheet = client.post(f"{PAGE}/stop").location
     pair.finish()
-    assert "Rehearsal 1 was stopped" in words(client.get(sheet))
+    assert "Rehearsal 1 was stopped" in visible_text(client.get(sheet))
 
 
 def test_an_obstacle_replaces_the_button(pair, client):
     pair.change_status("A", renewal={"kind": "firmware"})
-    shown = words(client.post(f"{PAGE}/begin", follow_redirects=True))
-    assert "The rehearsal did not begin." in shown
-    assert "Begin the rehearsal" not in shown
+    text = visible_text(client.post(f"{PAGE}/begin", follow_redirects=True))
+    assert "The rehearsal did not begin." in text
+    assert "Begin the rehearsal" not in text
 
 
 def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
@@ -101,14 +101,14 @@ def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
         assert answer.status_code == 422
         assert answer.text.count("aria-invalid") == 1
     client.post(f"{PAGE}/window", data=form)
-    shown = words(app_of("B").test_client().get(PAGE))
-    assert "Every Monday at 03:30 (Asia/Tokyo), without failback." in shown
-    assert "Allowed by &lt;anna&gt;" in shown
+    text = visible_text(app_of("B").test_client().get(PAGE))
+    assert "Every Monday at 03:30 (Asia/Tokyo), without failback." in text
+    assert "Allowed by &lt;anna&gt;" in text
     assert " checked" not in client.get(f"{PAGE}/window").text
     pair.world.cut = True
-    shown = words(client.post(f"{PAGE}/window/off", follow_redirects=True))
-    assert "No weekly rehearsal is allowed." in shown
-    assert "does not have this change yet" in shown
+    text = visible_text(client.post(f"{PAGE}/window/off", follow_redirects=True))
+    assert "No weekly rehearsal is allowed." in text
+    assert "does not have this change yet" in text
 
 
 def test_changes_need_the_permission_and_a_token(pair, app_of):
@@ -122,12 +122,12 @@ def test_changes_need_the_permission_and_a_token(pair, app_of):
     assert not [kind for kind in pair.world.a.event_kinds() if "rehearsal" in kind]
 
 
-def test_an_unknown_sheet_says_so(client):
+def test_an_unknown_sheet_is_reported(client):
     assert client.get(f"{PAGE}/sheets/x").status_code == 404
     assert "There is no such rehearsal." in client.get(f"{PAGE}/sheets/00000000").text
 
 
-def test_rest(pair, client):
+def test_the_rest_api_runs_a_rehearsal(pair, client):
     begun = client.post(f"{API}/begin", json={"fail_back": False}, headers=HEADERS).json
     pair.finish()
     sheet = client.get(f"{API}/sheet?id={begun['id']}").json
@@ -140,7 +140,7 @@ def test_rest(pair, client):
     assert overview["sheets"][0]["id"] == begun["id"]
 
 
-def test_command_line(pair, run, monkeypatch):
+def test_the_commands_run_a_rehearsal(pair, run, monkeypatch):
     monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.05)
     assert "Rehearsal 1 passed" in run("rehearsal", "begin").output
     pair.finish()

@@ -13,7 +13,7 @@ from .fake_agent import FakeAgent
 
 
 @pytest.mark.parametrize("typed", ["04:00", "4:00", " 4.00 ", "0400", "4h", "4h00", "04:00:00", "4 AM", "4:00 Uhr"])
-def test_four_in_the_morning_is_understood(typed: str) -> None:
+def test_common_spellings_of_a_time_are_accepted(typed: str) -> None:
     assert normalise_time(typed) == "04:00"
 
 
@@ -23,12 +23,12 @@ def test_the_twelve_hour_clock_is_understood(typed: str, time: str) -> None:
 
 
 @pytest.mark.parametrize("typed", ["", "4", "24:00", "4:60", "4.5", "16 pm", "04:00:30", "4-5"])
-def test_what_is_no_time_is_not_guessed(typed: str) -> None:
+def test_an_invalid_time_is_not_guessed(typed: str) -> None:
     assert normalise_time(typed) == typed
 
 
 @pytest.mark.parametrize(("typed", "zone"), [("america/new york", "America/New_York"), ("GMT+1", "GMT+1")])
-def test_a_zone_is_found_in_any_case_but_not_guessed(typed: str, zone: str) -> None:
+def test_zone_names_are_case_insensitive_but_not_guessed(typed: str, zone: str) -> None:
     assert normalise_zone(typed) == zone
 
 

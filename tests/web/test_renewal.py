@@ -29,19 +29,19 @@ def states(client: Any) -> list[str]:
     return re.findall(r'data-step="([a-z-]+)"', client.get(PAGE + "/live").text)
 
 
-def test_both_certificates_stand_side_by_side(client: Any, formed: FakeAgent) -> None:
+def test_the_page_shows_both_certificates(client: Any, formed: FakeAgent) -> None:
     formed.renewing.facts[OWN_ID] = formed.renewing.facts[OWN_ID].__class__(
         **{**vars(formed.renewing.facts[OWN_ID]), "certificate": certificate(0xAB, -1)}
     )
-    shown = text(client)
-    assert "✕ expired" in shown
-    assert "19 days left" in shown
-    assert "wifi.hotel.example" in shown
-    assert "00:AB" in shown
-    assert "CN=Example CA" in shown
+    page_text = text(client)
+    assert "✕ expired" in page_text
+    assert "19 days left" in page_text
+    assert "wifi.hotel.example" in page_text
+    assert "00:AB" in page_text
+    assert "CN=Example CA" in page_text
 
 
-def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> None:
+def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
     assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
     assert states(client) == [
@@ -77,23 +77,23 @@ def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> N
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"certificate": certificate(2, 20)}, "was rebooted but still serves the old certificate"),
         ({"certificate": None, "problem": "port 443 refuses"}, "gateway-b serves no certificate: port 443 refuses."),
         ({"certificate": certificate(9, -1)}, "serves an expired certificate"),
     ],
 )
-def test_what_stands_in_the_way_is_said_and_no_fail_over_offered(
-    client: Any, formed: FakeAgent, changes: dict[str, Any], said: str
+def test_an_obstacle_is_shown_and_no_failover_is_offered(
+    client: Any, formed: FakeAgent, changes: dict[str, Any], expected: str
 ) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID, **changes)
-    assert said in text(client)
+    assert expected in text(client)
     assert "Fail over …" not in text(client)
 
 
-def test_no_fail_over_is_offered_while_the_other_one_is_not_ready(client: Any, formed: FakeAgent) -> None:
+def test_no_failover_is_offered_while_the_peer_is_not_ready(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID)
     formed.alarms.append({"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1})
@@ -104,9 +104,9 @@ def test_no_fail_over_is_offered_while_the_other_one_is_not_ready(client: Any, f
 def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
-    shown = text(client)
-    assert "5.3.0 (previously 5.2.03)" in shown
-    assert "use protocol 4 for now" in shown
+    page_text = text(client)
+    assert "5.3.0 (previously 5.2.03)" in page_text
+    assert "use protocol 4 for now" in page_text
     formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
         **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
     )
@@ -114,7 +114,7 @@ def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, forme
     assert "Fail over …" not in text(client)
 
 
-def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent) -> None:
+def test_a_viewer_cannot_change_a_renewal(make_app: Callable[..., Any], formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
     for path in ("look", "begin", "end", "failover"):
@@ -122,7 +122,7 @@ def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent)
     assert "Begin" not in text(client)
 
 
-def test_both_are_looked_at_by_a_button(client: Any, formed: FakeAgent) -> None:
+def test_a_button_checks_both_certificates(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/look").status_code == 303
     assert ("renewal_look", {}) in formed.calls
     assert "Both certificates have been checked" in text(client)
@@ -135,42 +135,42 @@ def test_a_refusal_of_the_agent_is_shown(client: Any, formed: FakeAgent) -> None
     assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
-def test_the_page_of_the_cluster_points_to_it(client: Any, formed: FakeAgent) -> None:
+def test_the_status_page_links_to_a_running_renewal(client: Any, formed: FakeAgent) -> None:
     assert "Renew the certificates" not in client.get(PREFIX + "/").text
     formed.renewing.begin("certificate")
     assert "Renew the certificates: Install the new certificate on gateway-b" in client.get(PREFIX + "/").text
 
 
-def test_alone_there_is_nothing_to_begin(client: Any, agent: FakeAgent) -> None:
+def test_a_renewal_is_not_offered_without_a_peer(client: Any, agent: FakeAgent) -> None:
     assert "Begin" not in text(client)
     assert "gateway-a" in text(client)
 
 
-def test_the_command_line_does_the_same(run: Callable[..., Result], formed: FakeAgent) -> None:
+def test_a_renewal_can_be_completed_on_the_command_line(run: Callable[..., Result], formed: FakeAgent) -> None:
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
     formed.renewing.renew(PEER_ID)
-    said = run("renewal", "status", "--look").output
-    assert "▶ Fail over to gateway-b" in said
-    assert "flask cluster failover" in said
-    assert "✓ 19 days left" not in said
+    output = run("renewal", "status", "--look").output
+    assert "▶ Fail over to gateway-b" in output
+    assert "flask cluster failover" in output
+    assert "✓ 19 days left" not in output
     assert json.loads(run("renewal", "status", "--json").output)["may_fail_over"] is True
     assert "has ended" in run("renewal", "end").output
     run("renewal", "begin", "nonsense", code=2)
 
 
 @pytest.mark.parametrize("where", ["443", "gateway:443", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:70000", "::1:x", 443])
-def test_where_https_is_must_be_an_address_and_a_port(make_app: Callable[..., Any], where: object) -> None:
+def test_the_https_setting_must_be_an_address_and_a_port(make_app: Callable[..., Any], where: object) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_HTTPS"):
         make_app(HSMX_CLUSTER_HTTPS=where)
 
 
 @pytest.mark.parametrize("where", ["", "127.0.0.1:443", "[::1]:8443"])
-def test_the_agent_is_told_where_https_is(make_app: Callable[..., Any], where: str) -> None:
+def test_the_https_setting_is_passed_to_the_agent(make_app: Callable[..., Any], where: str) -> None:
     with make_app(HSMX_CLUSTER_HTTPS=where).app_context():
         assert agent_config().https == where
 
 
-def test_rest(client: Any, formed: FakeAgent) -> None:
+def test_the_rest_api_begins_and_ends_a_renewal(client: Any, formed: FakeAgent) -> None:
     api = PREFIX + "/api/renewal"
     headers = {"X-HSMX-Cluster": "1"}
     assert client.get(api).json["kind"] is None

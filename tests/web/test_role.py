@@ -73,7 +73,7 @@ def test_a_busy_agent_is_asked_again(cluster: HSMXCluster, formed: FakeAgent) ->
     assert cluster.role() == "active"
 
 
-def test_a_hung_agent_is_left_alone_for_a_while(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hung_agent_is_retried_only_after_an_interval(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(role_cache, "TIMEOUT_S", 0.01)
     monkeypatch.setattr(role_cache, "MAX_AGE_S", 0.0)
     monkeypatch.setattr(role_cache, "HUNG_RETRY_INTERVAL_S", 3600.0)
@@ -99,7 +99,7 @@ def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, formed: 
 
 
 @pytest.mark.parametrize(("role", "runs"), [("standalone", True), ("active", True), ("passive", False)])
-def test_the_manuals_job_runs_where_guests_are_served(
+def test_the_manuals_example_job_runs_only_on_a_serving_gateway(
     cluster: HSMXCluster, agent: FakeAgent, tmp_path: Path, role: str, runs: bool
 ) -> None:
     if role != "standalone":

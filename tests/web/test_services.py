@@ -55,7 +55,7 @@ def check(**changes: Any) -> Json:
     }
 
 
-def told(
+def services_status(
     *services: Json, hooks: tuple[Json, ...] = (), checks: tuple[Json, ...] = (), problem: str = "", remedy: str = ""
 ) -> Json:
     return {
@@ -70,21 +70,49 @@ def told(
 
 
 STATES: dict[str, tuple[Json, str, str]] = {
-    "in order": (told(service(), hooks=(hook(),)), "ok", "running for 1 min 1 s; runs on the active"),
-    "on both": (told(service(runs_on="both")), "ok", "on both gateways"),
-    "stands by": (told(service(wanted=False, runs=False, state="stopped")), "ok", "stopped; runs on the active"),
-    "is started": (told(service(runs=False, state="changes")), "info", "starting"),
-    "is stopped": (told(service(wanted=False, state="changes")), "info", "stopping"),
-    "fails": (told(service(runs=False, state="failed", problem="it <ended>.")), "bad", "not running: it <ended>."),
-    "does not stop": (told(service(wanted=False, state="failed", problem="it hangs.")), "bad", "although this gateway"),
-    "dies again and again": (told(service(restarts=3, problem="it has ended.")), "bad", "Restarted 3 times"),
-    "hook failed": (told(service(), hooks=(hook(state="failed", problem="no disk."),)), "warn", "failed 5 s ago: no"),
-    "not called": (told(hooks=(hook(state="not_called", called_s=None, took_ms=None),)), "ok", "not called yet"),
-    "check": (told(checks=(check(),)), "ok", "passed 3 s ago"),
-    "check unknown": (told(checks=(check(state="unknown", checked_s=None),)), "ok", "not run yet"),
-    "check that moves": (told(checks=(check(state="bad", problem="it is out."),)), "bad", "failed 3 s ago: it is out."),
-    "check that tells": (told(checks=(check(state="bad", moves_role=False),)), "warn", "failed 3 s ago"),
-    "problem": (told(problem="The process does not run.", remedy="See the log."), "bad", "The process does not run."),
+    "in order": (services_status(service(), hooks=(hook(),)), "ok", "running for 1 min 1 s; runs on the active"),
+    "on both": (services_status(service(runs_on="both")), "ok", "on both gateways"),
+    "stands by": (
+        services_status(service(wanted=False, runs=False, state="stopped")),
+        "ok",
+        "stopped; runs on the active",
+    ),
+    "is started": (services_status(service(runs=False, state="changes")), "info", "starting"),
+    "is stopped": (services_status(service(wanted=False, state="changes")), "info", "stopping"),
+    "fails": (
+        services_status(service(runs=False, state="failed", problem="it <ended>.")),
+        "bad",
+        "not running: it <ended>.",
+    ),
+    "does not stop": (
+        services_status(service(wanted=False, state="failed", problem="it hangs.")),
+        "bad",
+        "although this gateway",
+    ),
+    "dies again and again": (services_status(service(restarts=3, problem="it has ended.")), "bad", "Restarted 3 times"),
+    "hook failed": (
+        services_status(service(), hooks=(hook(state="failed", problem="no disk."),)),
+        "warn",
+        "failed 5 s ago: no",
+    ),
+    "not called": (
+        services_status(hooks=(hook(state="not_called", called_s=None, took_ms=None),)),
+        "ok",
+        "not called yet",
+    ),
+    "check": (services_status(checks=(check(),)), "ok", "passed 3 s ago"),
+    "check unknown": (services_status(checks=(check(state="unknown", checked_s=None),)), "ok", "not run yet"),
+    "check that moves": (
+        services_status(checks=(check(state="bad", problem="it is out."),)),
+        "bad",
+        "failed 3 s ago: it is out.",
+    ),
+    "check that tells": (services_status(checks=(check(state="bad", moves_role=False),)), "warn", "failed 3 s ago"),
+    "problem": (
+        services_status(problem="The process does not run.", remedy="See the log."),
+        "bad",
+        "The process does not run.",
+    ),
 }
 
 
@@ -100,12 +128,12 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
     assert "\nServices  " in app.test_cli_runner().invoke(args=["cluster", "status"]).output
 
 
-def test_nothing_is_shown_where_nothing_follows_the_role(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_the_services_section_is_omitted_without_services(client: Any, app: Flask, formed: FakeAgent) -> None:
     assert "hsmx-services" not in client.get(PREFIX + "/").text
     assert "declares no services" in app.test_cli_runner().invoke(args=["cluster", "services"]).output
 
 
-def test_programs_get_it_as_json(app: Flask, formed: FakeAgent) -> None:
-    formed.services = told(service())
+def test_the_services_status_is_available_as_json(app: Flask, formed: FakeAgent) -> None:
+    formed.services = services_status(service())
     done = app.test_cli_runner().invoke(args=["cluster", "services", "--json"])
     assert json.loads(done.output) == formed.services

@@ -15,7 +15,7 @@ from flask import Flask
 from flask_hsmx_cluster import RequestRefused
 from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
 from flask_hsmx_cluster.status import web as views
-from flask_hsmx_cluster.text import status as words
+from flask_hsmx_cluster.text import status as status_text
 from flask_hsmx_cluster.web import handover, live
 from flask_hsmx_cluster.web.diagram import draw_diagram
 from flask_hsmx_cluster.web.navigation import topic_url
@@ -26,28 +26,28 @@ from .fake_agent import OWN_ID, PEER_ID, FakeAgent, peer_status
 from .scenes import SCENES, alarm, pages
 
 
-def texts(pattern: str, page: str) -> list[str]:
-    return [" ".join(unescape(re.sub(r"<[^>]+>", "", found)).split()) for found in re.findall(pattern, page, re.S)]
+def find_texts(pattern: str, page: str) -> list[str]:
+    return [" ".join(unescape(re.sub(r"<[^>]+>", "", match)).split()) for match in re.findall(pattern, page, re.S)]
 
 
-def filled(client: Any) -> list[str]:
+def primary_buttons(client: Any) -> list[str]:
     """Return the filled buttons that are in view: dialogs and the form follow the last card."""
     page = client.get(PREFIX + "/").text.partition("data-inside")[0]
-    return texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
+    return find_texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
 
 
 @pytest.mark.parametrize("scene", SCENES)
 def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: FakeAgent, scene: str) -> None:
     SCENES[scene](agent)
     answers = {name: app.test_client().get(path) for name, path in pages(app).items()}
-    shown = {
+    html_pages = {
         name: answer.text
         for name, answer in answers.items()
         if answer.status_code == 200 and b"data-hsmx" in answer.data
     }
-    assert len(shown) > 10
-    assert not [name for name, page in shown.items() if page.count("<h1") != 1]
-    titles = {name: texts(r"<title>(.*?)</title>", page)[0] for name, page in shown.items()}
+    assert len(html_pages) > 10
+    assert not [name for name, page in html_pages.items() if page.count("<h1") != 1]
+    titles = {name: find_texts(r"<title>(.*?)</title>", page)[0] for name, page in html_pages.items()}
     if scene == "no-cluster":
         del titles["settings"]  # without a cluster, both tabs offer to create one
     assert not {name: title for name, title in titles.items() if not title or Counter(titles.values())[title] > 1}
@@ -64,44 +64,49 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: Fak
         ("quarantine", "gateway-a is active", "Open quarantine"),
     ],
 )
-def test_one_look(client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str) -> None:
+def test_page_and_command_show_the_headline_and_the_next_step(
+    client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str
+) -> None:
     SCENES[scene](agent)
-    assert texts(r"<h1.*?>(.*?)</h1>", client.get(PREFIX + "/").text) == [headline]
-    assert filled(client) == [button]
+    assert find_texts(r"<h1.*?>(.*?)</h1>", client.get(PREFIX + "/").text) == [headline]
+    assert primary_buttons(client) == [button]
     printed = run("status").output
     assert printed.startswith(f"{headline}.\n")
     assert scene == "healthy" or f"Next step: {button.removesuffix(' …')}" in printed
 
 
-def test_a_cut_sync_link_and_a_hold_ask_for_the_cable(client: Any, formed: FakeAgent) -> None:
+def test_a_cut_sync_link_or_a_hold_suggests_reconnecting_the_cable(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
-    assert filled(client) == ["Reconnect the sync cable"]
+    assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
     formed.role = "passive"
     formed.phase = "holding"
     formed.peer = {**peer_status(), "role": "unknown"}
-    assert filled(client) == ["Reconnect the sync cable"]
+    assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
 
 
-def test_a_viewer_gets_no_button_that_is_refused(make_app: Any, formed: FakeAgent) -> None:
-    assert filled(make_app(permission=lambda action: action == "view").test_client()) == ["Show the events"]
+def test_a_viewer_sees_no_administrator_buttons(make_app: Any, formed: FakeAgent) -> None:
+    assert primary_buttons(make_app(permission=lambda action: action == "view").test_client()) == ["Show the events"]
 
 
-def test_since_when_and_why_in_the_readers_zone(client: Any, agent: FakeAgent) -> None:
+def test_the_takeover_time_is_shown_in_the_readers_zone_with_its_reason(client: Any, agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
-    (since,) = texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
+    (since,) = find_texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
     assert since.endswith("JST (12 s), because gateway-a had a fault (no cable or carrier on lan0).")
 
 
 def test_the_status_of_an_older_agent_still_names_the_active_gateway(agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
     status = {key: value for key, value in agent.verb_status().items() if key != "active"}
-    assert (words.describe_headline(status), words.describe_active_since(status)) == ("gateway-b is active", "")
+    assert (status_text.describe_headline(status), status_text.describe_active_since(status)) == (
+        "gateway-b is active",
+        "",
+    )
 
 
-def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent) -> None:
+def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(formed: FakeAgent) -> None:
     on_a = formed.verb_status()
     on_b = on_a | {
         "node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
@@ -124,7 +129,7 @@ def test_a_pulled_cable_is_drawn_at_its_gateway(agent: FakeAgent) -> None:
     assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
 
 
-def test_alarms_come_by_severity_with_remedy_and_link(client: Any, formed: FakeAgent) -> None:
+def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, formed: FakeAgent) -> None:
     formed.alarms = [
         alarm("peer_certificate", "warning", "It expires.", "Renew it."),
         alarm("pppoe_fibre", "critical", "It is down.", "Call the provider."),
@@ -140,11 +145,11 @@ def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> No
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
         for topic in {*TOPICS, topic_of("of_a_later_version")}:
-            assert words.describe_step(topic, status)
+            assert status_text.describe_step(topic, status)
             assert topic_url(topic, status).startswith(PREFIX)
 
 
-def test_the_tabs(client: Any, formed: FakeAgent) -> None:
+def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, formed: FakeAgent) -> None:
     status = client.get(PREFIX + "/").text
     assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S)
     assert "hsmx-hero" in status
@@ -155,45 +160,49 @@ def test_the_tabs(client: Any, formed: FakeAgent) -> None:
     ):
         assert "<div hidden>" not in answer.text
         assert "hsmx-hero" not in answer.text
-        assert texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
+        assert find_texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 
 
 def test_only_a_success_gets_a_green_tick(app: Flask, formed: FakeAgent) -> None:
     app.add_url_rule("/fail", "fail", lambda: show_message("Not delivered.", "bad") or "")
     client = app.test_client()
     client.get("/fail")
-    assert texts(r'hsmx-bad" role="alert" data-flash>(.*?)</p>', client.get(PREFIX + "/").text) == ["✕ Not delivered."]
+    assert find_texts(r'hsmx-bad" role="alert" data-flash>(.*?)</p>', client.get(PREFIX + "/").text) == [
+        "✕ Not delivered."
+    ]
 
 
 # ---- the poll ----
 
 
-def test_a_poll_without_news_is_empty_and_spares_the_agent(client: Any, formed: FakeAgent, monkeypatch: Any) -> None:
+def test_an_unchanged_poll_returns_204_without_asking_the_agent(
+    client: Any, formed: FakeAgent, monkeypatch: Any
+) -> None:
     monkeypatch.setattr(views, "MAX_VERSION_AGE_S", 3600)
-    (seen,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
+    (version,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
     formed.since_s += 5
     formed.calls.clear()
-    assert [client.get(f"{PREFIX}/status.json?seen={seen}").status_code for _ in range(5)] == [204] * 5
+    assert [client.get(f"{PREFIX}/status.json?seen={version}").status_code for _ in range(5)] == [204] * 5
     assert formed.calls == [("status", {})]
-    assert set(client.get(f"{PREFIX}/status.json?seen={seen}&figures=").json["parts"]) == set(views.MEASURED_PARTS)
+    assert set(client.get(f"{PREFIX}/status.json?seen={version}&figures=").json["parts"]) == set(views.MEASURED_PARTS)
 
 
-def test_a_poll_brings_the_news(client: Any, formed: FakeAgent) -> None:
-    seen = live.version(formed.verb_status())
+def test_a_poll_returns_the_changed_parts(client: Any, formed: FakeAgent) -> None:
+    version = live.version(formed.verb_status())
     formed.verb_failover()
-    answer = client.get(f"{PREFIX}/status.json?seen={seen}", headers={"Accept-Encoding": "gzip"})
+    answer = client.get(f"{PREFIX}/status.json?seen={version}", headers={"Accept-Encoding": "gzip"})
     news = json.loads(gzip.decompress(answer.data))
-    assert news["version"] != seen
+    assert news["version"] != version
     assert news["active"] == PEER_ID
     assert "gateway-b is active" in news["parts"]["headline"]
 
 
-def test_a_poll_without_an_agent(client: Any) -> None:
+def test_a_poll_reports_an_absent_agent(client: Any) -> None:
     assert "not running" in client.get(PREFIX + "/status.json?seen=1").json["parts"]["headline"]
     assert client.get(PREFIX + "/status.json?seen=absent").status_code == 204
 
 
-def test_ticking_keeps_text_as_text() -> None:
+def test_text_around_a_live_duration_is_escaped() -> None:
     assert live.ticking("<b> for 1 min 5 s", 65.0) == '&lt;b&gt; for <span data-age="65.0">1 min 5 s</span>'
     assert live.ticking("<b>", None) == "&lt;b&gt;"
 
@@ -213,11 +222,11 @@ def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -
     assert formed.role == "passive"
     assert [verb for verb, _ in formed.calls].count("failover") == 1
     stranger = client.application.test_client()  # it has no session, and so no flashed message
-    assert texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
+    assert find_texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
 
 
 @pytest.mark.parametrize("refused", [False, True])
-def test_without_script_the_answer_comes_before_the_move(
+def test_without_javascript_the_response_is_sent_before_the_failover(
     client: Any, formed: FakeAgent, monkeypatch: Any, refused: bool
 ) -> None:
     monkeypatch.setattr(handover, "HEAD_START_S", 0)
@@ -229,7 +238,7 @@ def test_without_script_the_answer_comes_before_the_move(
     assert formed.role == "active"
     assert not list(chunks)
     answer.close()
-    (said,) = texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
+    (said,) = find_texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
     assert said.startswith("! gateway-a is still active" if refused else "✓ gateway-b is active now.")
 
 
@@ -255,13 +264,13 @@ def test_alarms_stand_between_the_headline_and_the_buttons(client: Any, formed: 
     ],
 )
 def test_a_proof_names_its_subject_once(subject: str, text: str, line: tuple[str, str, str]) -> None:
-    assert words.split_proof_text({"subject": subject, "text": text}) == line
+    assert status_text.split_proof_text({"subject": subject, "text": text}) == line
 
 
 def test_the_plan_of_a_failover_names_what_guests_wait_for(formed: FakeAgent) -> None:
     status = formed.verb_status()
-    bare = " ".join(words.plan_failover(status))
-    full = " ".join(words.plan_failover(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))
+    bare = " ".join(status_text.plan_failover(status))
+    full = " ".join(status_text.plan_failover(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))
     for part in ("database", "Services", "PPPoE"):
         assert part in full
         assert part not in bare
@@ -278,8 +287,8 @@ def test_the_headline_does_not_repeat_the_alarms(formed: FakeAgent) -> None:
     formed.health = [{"key": "no_carrier_0", "text": "no carrier"}]
     status = formed.verb_status() | {"readiness": {"proofs": []}}
     phase = status["node"]["phase_text"]
-    assert phase in words.list_details(status)
-    assert words.list_faults(status) == ["gateway-a: no carrier"]
+    assert phase in status_text.list_details(status)
+    assert status_text.list_faults(status) == ["gateway-a: no carrier"]
     status["alarms"] = [alarm("hold", "critical", phase, ""), alarm("carrier_lan0", "critical", "No carrier.", "")]
-    assert phase not in words.list_details(status)
-    assert not words.list_faults(status)
+    assert phase not in status_text.list_details(status)
+    assert not status_text.list_faults(status)

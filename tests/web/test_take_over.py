@@ -25,7 +25,7 @@ def holding(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def test_there_is_nothing_to_end_where_nothing_is_held(client: Any, formed: FakeAgent) -> None:
+def test_no_takeover_is_offered_unless_the_gateway_waits_for_its_peer(client: Any, formed: FakeAgent) -> None:
     assert PAGE not in client.get(PREFIX + "/").text
     assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
@@ -33,42 +33,43 @@ def test_there_is_nothing_to_end_where_nothing_is_held(client: Any, formed: Fake
     assert not formed.taken_over_by
 
 
-def test_it_warns_and_wants_a_name_and_a_tick(client: Any, holding: FakeAgent) -> None:
+def test_the_takeover_form_warns_and_requires_a_name_and_a_confirmation(client: Any, holding: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
     assert "both answer on the same address" in page
     assert "switch gateway-b off" in page
     assert "quarantine" in page
-    for typed, said in (
+    for typed, expected in (
         ({"by": "Ada"}, "Tick this"),
         ({"sure": "y"}, "Enter your name"),
         ({"by": "x" * 65, "sure": "y"}, "longer than 64"),
     ):
         answer = client.post(PAGE, data=typed)
         assert answer.status_code == 422
-        assert said in unescape(answer.text)
+        assert expected in unescape(answer.text)
         assert not holding.taken_over_by
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303
     assert holding.taken_over_by == "Ada"
 
 
-def test_the_command_wants_the_other_gateways_name(app: Flask, holding: FakeAgent) -> None:
+def test_the_command_requires_the_peers_name_as_confirmation(app: Flask, holding: FakeAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
     assert refused.exit_code == 1
     assert "nothing was done" in refused.output
     assert not holding.taken_over_by
     assert "both answer on the same address" in refused.output
     done = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-b\n")
-    assert done.exit_code == 0 and holding.taken_over_by == "Ada", done.output
+    assert done.exit_code == 0, done.output
+    assert holding.taken_over_by == "Ada", done.output
 
 
-def test_the_command_says_so_where_nothing_waits(app: Flask, formed: FakeAgent) -> None:
-    found = run(app, "take-over", "--yes")
-    assert found.exit_code == 1
-    assert "does not wait" in found.stderr
+def test_the_command_refuses_if_the_gateway_is_not_waiting(app: Flask, formed: FakeAgent) -> None:
+    result = run(app, "take-over", "--yes")
+    assert result.exit_code == 1
+    assert "does not wait" in result.stderr
 
 
-def test_whose_user_has_no_name_is_recorded_by_its_number(
+def test_a_user_without_a_name_is_recorded_by_uid(
     app: Flask, holding: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):

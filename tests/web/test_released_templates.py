@@ -1,0 +1,46 @@
+"""A host may have copied the templates of a released version, to override them. They must still render."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from flask import Flask
+from jinja2 import FileSystemLoader
+
+import flask_hsmx_cluster
+
+from ..upgrade.installation import releases, take_out
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+from .scenes import SCENES, pages
+
+
+@pytest.fixture(scope="module")
+def released_templates(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    checkout = take_out(releases()["0.2.0"], tmp_path_factory.mktemp("released") / "0.2.0")
+    return checkout / "flask_hsmx_cluster/web/templates"
+
+
+def status_codes(app: Flask) -> dict[str, int]:
+    paths = {**pages(app), "parts": f"{PREFIX}/status.json?parts=1"}
+    return {name: app.test_client().get(path).status_code for name, path in paths.items() if "support" not in name}
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_every_page_renders_with_the_templates_of_0_2_0(
+    make_app: Any, agent: FakeAgent, released_templates: Path, scene: str
+) -> None:
+    SCENES[scene](agent)
+    overriding = make_app()
+    overriding.jinja_loader = FileSystemLoader(released_templates)
+    template = overriding.jinja_env.get_template("hsmx_cluster/_page.html")
+    assert Path(template.filename).is_relative_to(released_templates)
+    assert status_codes(overriding) == status_codes(make_app())
+
+
+def test_the_blueprint_lists_every_template_of_the_package_once(app: Flask) -> None:
+    files = Path(flask_hsmx_cluster.__file__).parent.rglob("*.html")
+    names = sorted(path.as_posix().rpartition("/templates/")[2] for path in files)
+    assert app.blueprints["hsmx_cluster"].jinja_loader.list_templates() == names
