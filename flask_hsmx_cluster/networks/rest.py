@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from ..core.web import rest
-from ..core.web.state import state
+from ..web.page import send
 from . import alias_import
 from .api import ImportAliases, ImportResult
 
 
 @rest.serves(ImportAliases)
 def import_aliases(request: ImportAliases) -> ImportResult:
-    return alias_import.add(state().send, request.lines, request.port or "", request.dry_run, request.confirm_within_s)
+    return alias_import.add(send, request.lines, request.port or "", request.dry_run, request.confirm_within_s)

@@ -7,15 +7,15 @@ from collections.abc import Collection
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
 from ..core.web import rest
-from ..core.web.state import state
 from ..renewal import api as renewal_api
 from ..web.handover import moves_with_role
+from ..web.page import send
 from .api import LeaveCluster
 
 
 @rest.may_disconnect(LeaveCluster)
 def leaving_disconnects(request: LeaveCluster, addresses: Collection[str]) -> bool:
-    status = state().send(GetStatus())
+    status = send(GetStatus())
     peer = status["peer"]
     will_leave = request.force or peer is None or (may_hand_over(status) and not peer["maintenance"])
     return moves_with_role(status, addresses) and will_leave

@@ -7,15 +7,15 @@ from functools import partial
 
 from ..core.node.api import GetStatus, ListPorts
 from ..core.web import rest
-from ..core.web.state import state
 from ..errors import ClusterError
+from ..web.page import send
 from . import differences, model, rest_input
 from .api import GetSettings, ResolveConflict, RestoreRevision, RevertSettings, SaveSettings
 
 
 @rest.normalises("settings")
 def normalise_settings(settings: object) -> object:
-    rest_input.normalise_settings(settings, lambda: {port["name"] for port in state().send(ListPorts())["ports"]})
+    rest_input.normalise_settings(settings, lambda: {port["name"] for port in send(ListPorts())["ports"]})
     return settings
 
 
@@ -55,7 +55,7 @@ def _dry_run_removes(request: SaveSettings | RestoreRevision, addresses: Collect
     if request.dry_run:
         return False
     try:
-        preview = state().send(request.from_json(request.to_json() | {"dry_run": True}))
+        preview = send(request.from_json(request.to_json() | {"dry_run": True}))
     except ClusterError:
         return False  # the request itself says why
     return any(address in preview.get("moves", ()) for address in addresses)
@@ -63,7 +63,7 @@ def _dry_run_removes(request: SaveSettings | RestoreRevision, addresses: Collect
 
 @rest.may_disconnect(RevertSettings)
 def reverting_disconnects(request: RevertSettings, addresses: Collection[str]) -> bool:
-    cluster = state().send(GetStatus())["cluster"]
+    cluster = send(GetStatus())["cluster"]
     trial = cluster.get("unconfirmed") if cluster else None
     if not trial or request.revision not in (None, trial["revision"]):
         return False
@@ -72,7 +72,7 @@ def reverting_disconnects(request: RevertSettings, addresses: Collection[str]) -
 
 @rest.may_disconnect(ResolveConflict)
 def resolving_disconnects(request: ResolveConflict, addresses: Collection[str]) -> bool:
-    current = state().send(GetSettings())
+    current = send(GetSettings())
     if current["conflict"] is None or current["settings"] is None:
         return False
     mine, theirs = differences.sides(current)

@@ -8,13 +8,13 @@ from collections.abc import Collection
 from ..core.health.status import Status
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
 from ..core.web import rest
-from ..core.web.state import state
 from ..errors import RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rest import may_hand_over
 from ..readiness import READY_TIMEOUT_S
 from ..sentence import Sentence, joined
 from ..web.handover import moves_with_role
+from ..web.page import send
 
 READY_POLL_INTERVAL_S = 0.25
 
@@ -30,7 +30,7 @@ def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str])
 
 
 def _will_move(addresses: Collection[str], force: bool) -> bool:
-    status = state().send(GetStatus())
+    status = send(GetStatus())
     if not moves_with_role(status, addresses) or not may_hand_over(status):
         return False  # the address stays, or the agent refuses
     if not force:
@@ -48,4 +48,4 @@ def _require_ready(status: Status) -> None:
                 Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
             )
         time.sleep(READY_POLL_INTERVAL_S)
-        status = state().send(GetStatus())
+        status = send(GetStatus())

@@ -21,7 +21,6 @@ from ..core.rpc.client import read_json
 from ..core.rpc.request import VERBS, WEB_VERBS, Argument, Verb, WebRequest
 from ..core.rpc.schema import Schema
 from ..core.web import rest
-from ..core.web.state import state
 from ..errors import ClusterError, RequestRefused
 from ..sentence import Sentence
 from ..settings import model as settings
@@ -29,7 +28,7 @@ from ..values import Json
 from .access import needs
 from .handover import act_after
 from .host_compatibility import complete_body
-from .page import json_error
+from .page import call, json_error
 from .reached_address import connected_addresses
 
 #: Longest request, bytes: the settings plus the other arguments.
@@ -66,7 +65,7 @@ def _make_get_view(verb: Verb) -> Callable[[], Response]:
         }
         arguments = {name: value for name, value in query.items() if value is not None}
         try:
-            return jsonify(state().call(verb.name, **arguments))
+            return jsonify(call(verb.name, **arguments))
         except ClusterError as error:
             return json_error(error)
 
@@ -107,7 +106,7 @@ def _dispatch(verb: Verb, arguments: Json) -> Response:
     remarks = {"ignored_keys": ignored_keys} if ignored_keys else {}
     if handler := rest.WEB_HANDLERS.get(verb.name):
         return jsonify(handler(arguments) | remarks)
-    send = partial(state().call, verb.name, **arguments)
+    send = partial(call, verb.name, **arguments)
     disconnects = rest.DISCONNECT_CHECKS.get(verb.name)
     if disconnects and (addresses := connected_addresses()) and disconnects(arguments, addresses):
         return act_after(jsonify(accepted=True, **remarks), send)

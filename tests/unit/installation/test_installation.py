@@ -139,7 +139,7 @@ def test_the_app_is_found_from_any_directory(
     for name in ("firmware.py", "app.py", "pack/web.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
-    assert machine.app_path(given) == settings.format(host=tmp_path)
+    assert machine.app_path(given) == expected.format(host=tmp_path)
 
 
 @pytest.fixture
