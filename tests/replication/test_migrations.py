@@ -59,7 +59,7 @@ def test_passive_first_rows_flow_before_between_and_after(gateways: TwoGateways,
     migrations = Migrations(tmp_path, COLOUR, PRICE)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     migrate(migrations, b)
-    assert {(one.key, one.blocking) for one in compared(gateways)} == {("schema_column_more", False)}
+    assert {(finding.key, finding.blocking) for finding in compared(gateways)} == {("schema_column_more", False)}
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'between')")
     gateways.settle(a, b)
     migrate(migrations, a)
@@ -176,7 +176,7 @@ def test_a_column_that_is_dropped_on_the_active_first(gateways: TwoGateways, tmp
     b = gateways.b
     migrations = Migrations(tmp_path, 'op.drop_column("voucher", "minutes")')
     migrate(migrations, a)
-    assert not any(one.blocking for one in compared(gateways))
+    assert not any(finding.blocking for finding in compared(gateways))
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'between')")
     gateways.settle(a, b)
     migrate(migrations, b)

@@ -233,7 +233,7 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     after = 0
     while True:
         page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
-        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
+        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.DETAIL_VALUE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
@@ -265,10 +265,10 @@ def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGa
     (update,) = rejoined(
         two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1"
     )
-    seen = conflict(two, update).seen
+    digest = conflict(two, update).seen
     two.b.execute("UPDATE voucher SET minutes = 6 WHERE id = 1")
     with pytest.raises(DataConflict) as caught:
-        again(two, update, overwrite=True, seen=seen)
+        again(two, update, overwrite=True, seen=digest)
     assert caught.value.present is not None
     assert caught.value.present["minutes"] == "6"
     again(two, update, overwrite=True, seen=caught.value.seen)
@@ -299,14 +299,14 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
         "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
         "UPDATE voucher SET minutes = 5 WHERE id IN (1, 8)",
     )[:2]
-    found = conflict(two, update)
-    assert (found.kind, found.wanted and found.wanted["minutes"], found.present and found.present["minutes"]) == (
+    error = conflict(two, update)
+    assert (error.kind, error.wanted and error.wanted["minutes"], error.present and error.present["minutes"]) == (
         "changed",
         "999",
         "5",
     )
-    assert found.as_dict()["kind"] == "changed"
-    assert found.remedy
+    assert error.as_dict()["kind"] == "changed"
+    assert error.remedy
     assert conflict(two, delete).kind == "changed"
     again(two, update, overwrite=True)
     again(two, delete, overwrite=True)
@@ -343,10 +343,10 @@ def test_constraints_are_conflicts(two: TwoGateways) -> None:
         "INSERT INTO voucher VALUES (201, 'taken'), (102, 'theirs')",
     )
     unique, exists, guest, stay, _, _, delete = kept
-    found = conflict(two, unique)
-    assert (found.kind, found.present and found.present["id"]) == ("unique", "201")
-    found = conflict(two, exists)
-    assert (found.kind, found.present and found.present["code"]) == ("exists", "theirs")
+    error = conflict(two, unique)
+    assert (error.kind, error.present and error.present["id"]) == ("unique", "201")
+    error = conflict(two, exists)
+    assert (error.kind, error.present and error.present["code"]) == ("exists", "theirs")
     assert "guest" in conflict(two, stay).message
     assert conflict(two, stay).kind == conflict(two, delete).kind == "reference"
     again(two, guest)
@@ -381,14 +381,14 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
         f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
         f"UPDATE voucher SET photo = {BIG} WHERE id = 1",
     )
-    told = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
-    assert told["shortened"]
-    assert len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
-    assert told["new_row"]["photo"].endswith("…")
-    assert told["new_row"]["code"] == "large"
+    change = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
+    assert change["shortened"]
+    assert len(json.dumps(change)) < quarantine_view.DETAIL_VALUE_BYTES + 2_000
+    assert change["new_row"]["photo"].endswith("…")
+    assert change["new_row"]["code"] == "large"
     page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
     assert len(page["rows"]) == 3
-    assert len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
+    assert len(json.dumps(page)) < 3 * quarantine_view.LIST_VALUE_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)"
     )[0]

@@ -35,8 +35,8 @@ def test_everything_is_made_again_and_what_refers_to_later_rows_in_a_further_pas
     two.a.execute(
         "UPDATE hsmx_cluster.quarantine SET end_lsn = 'FF/0' WHERE table_name = 'guest' AND operation = 'insert'"
     )
-    found = work.do("reapply")
-    assert (found["total"], found["done"], found["unfit"], found["reasons"], found["error"]) == (13, 13, 0, [], "")
+    result = work.do("reapply")
+    assert (result["total"], result["done"], result["unfit"], result["reasons"], result["error"]) == (13, 13, 0, [], "")
     assert work.states() == {"reapplied": 13}
     assert two.b.execute("SELECT code FROM voucher WHERE id = 101") == [("lost",)]
     assert two.b.execute("SELECT guest::text FROM room WHERE number = 2") == [(G1,)]
@@ -50,10 +50,10 @@ def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoG
         f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nTRUNCATE log;\nINSERT INTO voucher VALUES (102, 'fits')",
         "UPDATE voucher SET minutes = 5 WHERE id = 1;\nINSERT INTO voucher VALUES (201, 'taken')",
     )
-    found = work.do("reapply")
-    assert (found["done"], found["unfit"], found["stopped"]) == (2, 4, False)
-    assert {one["kind"]: one["rows"] for one in found["reasons"]} == {"changed": 2, "unique": 1, "refused": 1}
-    assert any("voucher code1 was also changed on the active gateway" in one["example"] for one in found["reasons"])
+    result = work.do("reapply")
+    assert (result["done"], result["unfit"], result["stopped"]) == (2, 4, False)
+    assert {reason["kind"]: reason["rows"] for reason in result["reasons"]} == {"changed": 2, "unique": 1, "refused": 1}
+    assert any("voucher code1 was also changed on the active gateway" in reason["example"] for reason in result["reasons"])
     assert work.states() == {"kept": 4, "reapplied": 2}
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (2,)]
 
@@ -61,7 +61,7 @@ def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoG
 def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two: TwoGateways) -> None:
     work = lose(two, LOST)
     page = work.own.page({})
-    assert [(one["batch"], one["rows"]) for one in page["batches"]] == [(page["rows"][0]["batch"], 13)]
+    assert [(batch["batch"], batch["rows"]) for batch in page["batches"]] == [(page["rows"][0]["batch"], 13)]
     newest = page["newest"]
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
@@ -103,10 +103,10 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
         return mark(ids, before, after)
 
     work.verbs["mark_transactions"] = counted
-    found = work.do("discard")
-    assert found["stopped"]
-    assert found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS
-    assert found["total"] == 10_000
+    result = work.do("discard")
+    assert result["stopped"]
+    assert result["done"] == sum(sizes) == 3 * bulk.MARK_ROWS
+    assert result["total"] == 10_000
     work.verbs["mark_transactions"] = mark
     assert work.do("discard")["done"] == 10_000 - 3 * bulk.MARK_ROWS
     assert work.states() == {"discarded": 10_000}
@@ -123,13 +123,13 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
         for name in ("voucher", "guest"):
             archived_copies.keep(own, [("public", name)])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
-    found = work.own.aside()
-    first, former = found["sets"]
-    assert found["database"] == two.a.server.database
+    archives = work.own.aside()
+    first, former = archives["sets"]
+    assert archives["database"] == two.a.server.database
     assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
     assert first["kept_at"].endswith("+00:00")
     assert first["bytes"] >= 16_384
-    assert {(one["table"], one["copy"], one["rows"]) for one in first["listed"]} == {
+    assert {(table["table"], table["copy"], table["rows"]) for table in first["listed"]} == {
         ("public.voucher", "public.voucher", 50),
         ("public.guest", "public.guest", 2),
     }

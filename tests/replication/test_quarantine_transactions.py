@@ -159,7 +159,7 @@ def test_each_row_of_a_transaction_is_shown_before_it_is_overwritten(split: Spli
     two, quarantine = split(["UPDATE room SET cents = 7 WHERE id < 3"], ["UPDATE room SET cents = id WHERE id < 3"])
     first = conflict(quarantine, 1)
     second = conflict(quarantine, 1, overwrite=True, seen=first.seen)
-    assert [shown.present["cents"] for shown in (first, second)] == ["1", "2"]
+    assert [error.present["cents"] for error in (first, second)] == ["1", "2"]
     two.app(two.b, TOP_UP)
     first = conflict(quarantine, 1, overwrite=True, seen=second.seen)
     assert first.present["cents"] == "11"

@@ -57,7 +57,7 @@ def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgen
     assert len(kept.aside[PEER_ID]) == 2
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})
     assert answer.status_code == 303
-    assert [one["name"] for one in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
+    assert [archive["name"] for archive in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
     assert "Deleted: 60 tables" in shown(client, answer.location)
     for other in (name, "public", "x" * 5000, ""):
         assert "no archived data with that name" in shown(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
@@ -103,17 +103,17 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
 
 def test_from_the_command_line_and_by_rest(run: Any, client: Any, kept: FakeAgent) -> None:
     assert "There is no archived data." in run("database", "aside").output
-    found = run("database", "aside", "--on", "gateway-b").output
-    assert "hsmx_cluster_aside: Archived on 6 May 2030" in found
-    assert "psql 'hsmx'" in found
-    assert "pg_dump" in found
+    output = run("database", "aside", "--on", "gateway-b").output
+    assert "hsmx_cluster_aside: Archived on 6 May 2030" in output
+    assert "psql 'hsmx'" in output
+    assert "pg_dump" in output
     order = ("database", "aside", "--on", "gateway-b", "--delete", "hsmx_cluster_aside")
     assert "Delete 2 tables" in run(*order, code=1).stderr
     assert len(kept.aside[PEER_ID]) == 2
     assert "Deleted: 2 tables" in run(*order, "--yes").output
     assert "no archived data with that name" in run(*order, "--yes", code=1).stderr
     path = PREFIX + "/api/data/aside"
-    assert [one["tables"] for one in client.get(f"{path}?node={PEER_ID}").json["sets"]] == [60]
+    assert [archive["tables"] for archive in client.get(f"{path}?node={PEER_ID}").json["sets"]] == [60]
     form = {"name": f"hsmx_cluster_aside{FORMER}", "node": PEER_ID}
     assert client.post(f"{path}/delete", json=form).status_code == 403
     assert client.post(f"{path}/delete", json=form, headers={"X-HSMX-Cluster": "1"}).json["tables"] == 60

@@ -110,14 +110,14 @@ def test_the_filter_survives_an_action(client: Any, waiting: FakeAgent, path: st
 def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
     page = shown(client)
-    seen = []
+    requests = []
     for _ in range(5):
-        seen += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
+        requests += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
         if "Next page" not in page:
             break
         following = page.split('">Next page')[0].rpartition('href="')[2]
         page = shown(client, following)
-    assert seen == list(range(1, 121))
+    assert requests == list(range(1, 121))
     assert "First page" in page
 
 
@@ -234,10 +234,10 @@ def test_what_overwriting_cannot_mend_is_not_offered(client: Any, waiting: FakeA
 
 
 def test_a_conflict_survives_its_way_over_the_socket() -> None:
-    found = error_from_dict(conflict_of().as_dict())
-    assert isinstance(found, DataConflict)
-    assert (found.kind, found.seen, found.present and found.present["minutes"]) == ("changed", "5" * 64, "90")
-    assert found.as_dict() == conflict_of().as_dict()
+    error = error_from_dict(conflict_of().as_dict())
+    assert isinstance(error, DataConflict)
+    assert (error.kind, error.seen, error.present and error.present["minutes"]) == ("changed", "5" * 64, "90")
+    assert error.as_dict() == conflict_of().as_dict()
     big = DataConflict("x", kind="changed", wanted={str(n): "y" * 100000 for n in range(50)})
     assert len(json.dumps(big.as_dict())) < 20000
     assert isinstance(error_from_dict({"code": "conflict", "present": "x", "wanted": [1]}), DataConflict)
@@ -408,8 +408,8 @@ def test_export_as_json_is_one_array(client: Any, waiting: FakeAgent) -> None:
     answer = client.get(f"{PAGE}/export?format=json&node={PEER_ID}&table=public.voucher")
     assert [row["id"] for row in answer.json] == [1, 2]
     assert client.get(f"{PAGE}/export?format=json&node={OWN_ID}").json == []
-    asked = [arguments for verb, arguments in waiting.calls if verb == "quarantine"]
-    assert all(one["whole"] for one in asked)
+    requests = [arguments for verb, arguments in waiting.calls if verb == "quarantine"]
+    assert all(request["whole"] for request in requests)
 
 
 def test_what_is_wrong_is_told_before_the_file_begins(client: Any, waiting: FakeAgent) -> None:

@@ -121,43 +121,45 @@ class Migrator:
     def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.ModeReply:
         self.require_idle()
         own = self._replicator.connection()
-        here = self._own_state()
+        own_state = self._read_own_state()
         with self._open_peer() as peer:
-            there = state.exchange_steps(own, peer)
-        name, peer_name = self._names()
-        if there is None:
+            peer_state = state.exchange_steps(own, peer)
+        name, peer_name = self._gateway_names()
+        if peer_state is None:
             raise RequestRefused(
                 Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
                 Sentence("Upgrade the extension on both gateways first."),
             )
-        if there.running:
-            raise _already_running(peer_name)
-        is_behind = here.revision in there.taken
-        if request.follows and (there.skipped or not is_behind):
-            _refuse_for(self._obstacles())
+        if peer_state.running:
+            raise _already_running_error(peer_name)
+        is_behind = own_state.revision in peer_state.taken
+        if request.follows and (peer_state.skipped or not is_behind):
+            _refuse_if_any(self._find_obstacles())
             return {"mode": "lead"}
-        if there.skipped:
-            _refuse_for([state.skipped_step(peer_name, there.skipped[0], active=True)])
-        if here.revision == there.revision and not here.migrated and not there.migrated:
-            raise _lacks_rows(name, peer_name)
+        if peer_state.skipped:
+            _refuse_if_any([state.skipped_step_finding(peer_name, peer_state.skipped[0], active=True)])
+        if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
+            raise _missing_rows_error(name, peer_name)
         return {"mode": "follow"}
 
     @handles(worker_api.BeginMigration)
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
         self.require_idle()
         if request.mode == "in_place" and self._pause_deadline < math.inf:
-            raise _already_running(self._names()[1])
+            raise _already_running_error(self._gateway_names()[1])
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._replicator.connection()
         self._stop_following(own)
-        unwritten = request.mode == "lead" or (request.fork is not None and self._keep_own_rows(own, request.fork))
+        unwritten = request.mode == "lead" or (
+            request.fork is not None and self._quarantine_own_rows(own, request.fork)
+        )
         own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
         self.load(own)
         promotion.end_sessions(own, _READERS)
         if request.mode == "in_place":
             subscriptions.drop_all_slots(own)
 
-    def _keep_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
+    def _quarantine_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
         """Stop replicating, and save what only this gateway has before the migration changes it.
 
         :return: False if a slot is lost. The resync then quarantines the rows that differ.
@@ -199,12 +201,12 @@ class Migrator:
         own.execute("UPDATE hsmx_cluster.migration SET closed = true")
         self.load(own)
         promotion.end_sessions(own, _SESSIONS)
-        return self._outcome(own)
+        return self._read_outcome(own)
 
     @handles(worker_api.PublishMigration)
     def publish_migration(self, request: worker_api.PublishMigration) -> Outcome:
         self._require_ticket(request.ticket)
-        outcome = self._outcome(self._replicator.connection())
+        outcome = self._read_outcome(self._replicator.connection())
         self._replicator.share_present_tables(force=outcome["changed"])
         return outcome
 
@@ -212,7 +214,7 @@ class Migrator:
     def end_migration(self, request: worker_api.EndMigration) -> Outcome:
         self.close_migration(request)
         own = self._replicator.connection()
-        outcome = self._outcome(own)
+        outcome = self._read_outcome(own)
         with own.transaction():
             [(_, _, term)] = own.execute(_OUTCOME).fetchall()
             if outcome["changed"]:
@@ -224,10 +226,12 @@ class Migrator:
         self.load(own)
         return outcome
 
-    def _outcome(self, own: Connection) -> Outcome:
+    def _read_outcome(self, own: Connection) -> Outcome:
         [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
-        here = self._own_state()
-        return Outcome(mode=mode, changed=here.migrated or here.revision != former_revision, revision=here.revision)
+        own_state = self._read_own_state()
+        return Outcome(
+            mode=mode, changed=own_state.migrated or own_state.revision != former_revision, revision=own_state.revision
+        )
 
     # -- on the active gateway ----------------------------------------------------------------------------------
 
@@ -236,7 +240,7 @@ class Migrator:
         self.require_idle()
         own = self._replicator.connection()
         if self._pause_deadline < math.inf:
-            raise _already_running(self._names()[1])
+            raise _already_running_error(self._gateway_names()[1])
         self._require_caught_up()  # no write is refused for a gateway that lags
         try:
             with own.transaction():
@@ -258,14 +262,14 @@ class Migrator:
     def _require_caught_up(self) -> None:
         reply = self._replicator.confirm(CATCH_UP_TIMEOUT_S)
         if not reply["confirmed"] or not reply["writable"]:
-            name, peer_name = self._names()
-            raise _lacks_rows(peer_name, name)
+            name, peer_name = self._gateway_names()
+            raise _missing_rows_error(peer_name, name)
 
     @handles(worker_api.RenewPause)
     def renew_pause(self) -> None:
         if self._pause_deadline == math.inf:
             raise RequestRefused(
-                Sentence("%(name)s has resumed its writes.", name=self._names()[0]),
+                Sentence("%(name)s has resumed its writes.", name=self._gateway_names()[0]),
                 Sentence("Run `hsmx-cluster migrate` again."),
             )
         self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
@@ -290,36 +294,36 @@ class Migrator:
 
     @handles(worker_api.ShareNewTables)
     def share_new_tables(self) -> None:
-        if not self.running and self._own_state().revision:
+        if not self.running and self._read_own_state().revision:
             self._replicator.share_present_tables()
 
     @handles(worker_api.RequireMigratedRows)
     def require_migrated_rows(self) -> None:
-        if not self.running and self._own_state().revision:
-            _refuse_for(self._obstacles())
+        if not self.running and self._read_own_state().revision:
+            _refuse_if_any(self._find_obstacles())
 
-    def _obstacles(self) -> Iterator[Finding]:
+    def _find_obstacles(self) -> Iterator[Finding]:
         with self._open_peer() as peer:
             state.exchange_steps(self._replicator.connection(), peer)
             sent = shared_tables(peer, PUBLICATIONS)
         self._replicator.share_present_tables()
         own = self._replicator.connection()
-        yield from state.skipped_step_findings(own, self._names()[0])
+        yield from state.skipped_step_findings(own, self._gateway_names()[0])
         shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
         yield from map(checks.being_copied, sorted(subscriptions.uncopied(own, shared)))
 
-    def _own_state(self) -> MigrationState:
+    def _read_own_state(self) -> MigrationState:
         own_state = state.read_state(self._replicator.connection())
         assert own_state is not None
         return own_state
 
-    def _names(self) -> tuple[str, str]:
+    def _gateway_names(self) -> tuple[str, str]:
         setup = self._replicator.setup
         return setup.name, setup.peer.name if setup.peer else ""
 
     def require_idle(self) -> None:
         if self.running:
-            raise _already_running(self._names()[0])
+            raise _already_running_error(self._gateway_names()[0])
 
     def _require_ticket(self, ticket: str) -> None:
         if ticket != self._ticket:
@@ -332,19 +336,19 @@ def _has_rows(connection: Connection, name: Name) -> bool:
     return bool(row_counts.populated(connection, [table(*name).as_string(connection)]))
 
 
-def _already_running(name: str) -> RequestRefused:
+def _already_running_error(name: str) -> RequestRefused:
     return RequestRefused(
         Sentence("A migration is running on %(name)s.", name=name), Sentence("Wait for it to finish.")
     )
 
 
-def _lacks_rows(passive: str, active: str) -> RequestRefused:
+def _missing_rows_error(passive: str, active: str) -> RequestRefused:
     return RequestRefused(
         Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
         Sentence("Nothing was changed. Try again when the database is replicated."),
     )
 
 
-def _refuse_for(findings: Iterable[Finding]) -> None:
+def _refuse_if_any(findings: Iterable[Finding]) -> None:
     if finding := next(iter(findings), None):
         raise RequestRefused(finding.text, finding.remedy)

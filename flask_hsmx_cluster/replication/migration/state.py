@@ -88,29 +88,29 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
 
     :raises SchemaMismatch: the command has migrated only one gateway, or is still running.
     """
-    there = exchange_steps(own, active)
-    here = read_state(own)
-    if here is None or there is None:
+    peer_state = exchange_steps(own, active)
+    own_state = read_state(own)
+    if own_state is None or peer_state is None:
         return
-    if here.running or there.running:
+    if own_state.running or peer_state.running:
         raise SchemaMismatch(
-            Sentence("A migration is running on %(name)s.", name=name if here.running else active_name),
+            Sentence("A migration is running on %(name)s.", name=name if own_state.running else active_name),
             Sentence("Wait for it to finish."),
         )
-    if (here.migrated or there.migrated) and here.revision != there.revision:
+    if (own_state.migrated or peer_state.migrated) and own_state.revision != peer_state.revision:
         raise SchemaMismatch(
             Sentence(
                 "%(name)s has the revision %(revision)s, and %(active)s has %(active_revision)s.",
                 name=name,
-                revision=revision_name(here.revision),
+                revision=revision_name(own_state.revision),
                 active=active_name,
-                active_revision=revision_name(there.revision),
+                active_revision=revision_name(peer_state.revision),
             ),
             Sentence(
                 "Install the new firmware on %(name)s, and run `hsmx-cluster migrate --in-place` there.",
                 name=active_name,
             )
-            if there.revision in here.taken and here.revision not in there.taken
+            if peer_state.revision in own_state.taken and own_state.revision not in peer_state.taken
             else Sentence("Install the new firmware on %(name)s, and run `hsmx-cluster migrate` there.", name=name),
         )
 
@@ -162,10 +162,10 @@ def skipped_step_findings(connection: Connection, name: str) -> Iterator[Finding
     """Yield a finding if this gateway's rows lack the data of a step."""
     state = read_state(connection)
     if state is not None and state.skipped:
-        yield skipped_step(name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()"))
+        yield skipped_step_finding(name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()"))
 
 
-def skipped_step(name: str, step: str, active: bool) -> Finding:
+def skipped_step_finding(name: str, step: str, active: bool) -> Finding:
     """Return the finding about a gateway whose rows lack the data of a step."""
     revision = revision_name(step)
     return Finding(

@@ -52,7 +52,7 @@ class Applying:
     @handles(worker_api.WorkerReapplyChange)
     def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
         job = _Job((request.row_id,), request.there, request.overwrite, request.seen)
-        outcomes = self._await(job, request.wait_s)
+        outcomes = self._await_outcomes(job, request.wait_s)
         if outcomes is None:
             return {"made": False}
         if error := outcomes[request.row_id]:
@@ -61,7 +61,7 @@ class Applying:
 
     @handles(worker_api.WorkerReapplyChanges)
     def reapply_changes(self, request: worker_api.WorkerReapplyChanges) -> worker_api.ReapplyResults:
-        outcomes = self._await(_Job(tuple(request.ids), request.there), request.wait_s)
+        outcomes = self._await_outcomes(_Job(tuple(request.ids), request.there), request.wait_s)
         if outcomes is None:
             return {"made": [], "unfit": [], "running": True}
         unfit: list[worker_api.Rejection] = []
@@ -88,13 +88,13 @@ class Applying:
                     self._reconcile(active, on_peer)
 
     def _reconcile(self, active: Connection, on_peer: bool) -> set[int]:
-        receipts = self._receipts(active, on_peer)
+        receipts = self._open_receipts(active, on_peer)
         if not receipts.exist():
             return set()
-        with self._source(on_peer) as source:
+        with self._open_source(on_peer) as source:
             return receipts.reconcile(source.connection)
 
-    def _await(self, job: _Job, wait_s: float | None) -> Outcomes | None:
+    def _await_outcomes(self, job: _Job, wait_s: float | None) -> Outcomes | None:
         """Return the result of a job, or None if it takes longer. It is started once no other one is running."""
         if self._running and self._running[0] != job:
             if not wait([self._running[1]], wait_s).done:
@@ -102,29 +102,29 @@ class Applying:
             self._running = None
         if self._running is None:
             self._running = (job, Future())
-            threading.Thread(target=self._work, args=self._running, name="reapply", daemon=True).start()
+            threading.Thread(target=self._run_job, args=self._running, name="reapply", daemon=True).start()
         result = self._running[1]
         if not wait([result], wait_s).done:
             return None
         self._running = None
         return result.result()
 
-    def _work(self, job: _Job, result: Future[Outcomes]) -> None:
+    def _run_job(self, job: _Job, result: Future[Outcomes]) -> None:
         try:
             setup = self._setup()
-            with self._open_own() as active, self._source(job.on_peer) as source:
-                reapplier = Reapplier(source, self._receipts(active, job.on_peer), setup.scope, setup.node_id)
+            with self._open_own() as active, self._open_source(job.on_peer) as source:
+                reapplier = Reapplier(source, self._open_receipts(active, job.on_peer), setup.scope, setup.node_id)
                 outcomes = reapplier.apply(job.ids, overwrite=job.overwrite, seen=job.seen)
             result.set_result(outcomes)
         except Exception as error:
             result.set_exception(error)
 
-    def _receipts(self, active: Connection, on_peer: bool) -> Receipts:
+    def _open_receipts(self, active: Connection, on_peer: bool) -> Receipts:
         setup = self._setup()
         return Receipts(active, setup.peer_id if on_peer else setup.node_id)
 
     @contextmanager
-    def _source(self, on_peer: bool) -> Iterator[Source]:
+    def _open_source(self, on_peer: bool) -> Iterator[Source]:
         """Give a quarantine on a connection of its own: the other one runs the host's code."""
         with self._open_peer() if on_peer else self._open_own() as connection:
             yield Source(connection, self._chains)

@@ -26,13 +26,13 @@ ASIDE: Final = "hsmx_cluster_aside"
 #: PostgreSQL cuts longer names, bytes.
 MAX_NAME_LENGTH: Final = 63
 #: Sets that are listed, the newest first, and tables of each, the largest first.
-MAX_SETS: Final = 20
+MAX_ARCHIVES: Final = 20
 MAX_TABLES: Final = 50
 #: Tables that are dropped at once: each takes a lock.
-DROP_AT_ONCE: Final = 100
+DROP_BATCH_TABLES: Final = 100
 
-_SET_NAME: Final = re.compile(rf"{ASIDE}(_[0-9]{{14}}([0-9]{{6}})?)?")
-_SETS: Final = """
+_ARCHIVE_NAME: Final = re.compile(rf"{ASIDE}(_[0-9]{{14}}([0-9]{{6}})?)?")
+_ARCHIVES: Final = """
 SELECT n.nspname, coalesce(obj_description(n.oid, 'pg_namespace'), ''), count(c.oid),
        coalesce(sum(greatest(c.reltuples, 0)), 0)::int8, coalesce(sum(pg_total_relation_size(c.oid)), 0)::int8
 FROM pg_namespace n LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind = 'r'
@@ -51,13 +51,13 @@ def keep(connection: Connection, names: Iterable[Name], stamp: str = "") -> None
     :param stamp: sets them apart from other copies of the same tables.
     """
     for source in describe(connection, [Wanted(*name) for name in names]).values():
-        _keep(connection, source, stamp)
+        _copy_table(connection, source, stamp)
     let_owners_read(connection)
 
 
-def _keep(connection: Connection, source: SharedTable, stamp: str) -> None:
-    whole = f"{source.schema}.{source.name}"
-    copy = table(ASIDE, _name(f"{stamp} {whole}" if stamp else whole))
+def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
+    qualified_name = f"{source.schema}.{source.name}"
+    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
     if not fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
         at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
@@ -71,7 +71,7 @@ def _keep(connection: Connection, source: SharedTable, stamp: str) -> None:
     with owner_rights.transaction(connection) as owners:
         rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
         connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, identifiers(source.every), rows))
-    connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(whole)))
+    connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
 
 
@@ -85,7 +85,7 @@ def rotate(connection: Connection) -> None:
 
 def sets(connection: Connection) -> list[Archive]:
     """Return the archives, newest first."""
-    found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MAX_SETS)
+    archives = connection.execute(_ARCHIVES.encode(), (f"^{_ARCHIVE_NAME.pattern}$", ASIDE)).fetchmany(MAX_ARCHIVES)
     return [
         Archive(
             name=name,
@@ -93,14 +93,14 @@ def sets(connection: Connection) -> list[Archive]:
             tables=tables,
             rows=rows,
             bytes=size,
-            listed=_largest(connection, name),
+            listed=_list_largest_tables(connection, name),
             current=name == ASIDE,
         )
-        for name, kept_at, tables, rows, size in found
+        for name, kept_at, tables, rows, size in archives
     ]
 
 
-def _largest(connection: Connection, name: str) -> list[ArchivedTable]:
+def _list_largest_tables(connection: Connection, name: str) -> list[ArchivedTable]:
     tables = connection.execute(_TABLES.encode(), (name, MAX_TABLES))
     return [ArchivedTable(table=original, copy=copy, rows=rows, bytes=size) for original, copy, rows, size in tables]
 
@@ -110,7 +110,7 @@ def drop(connection: Connection, name: str) -> Archive:
 
     :raises RequestRefused: there is no such archive, or it is being written.
     """
-    known = {archive["name"]: archive for archive in sets(connection)} if _SET_NAME.fullmatch(name) else {}
+    known = {archive["name"]: archive for archive in sets(connection)} if _ARCHIVE_NAME.fullmatch(name) else {}
     if name not in known:
         raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
@@ -118,8 +118,8 @@ def drop(connection: Connection, name: str) -> Archive:
             Sentence("This archive cannot be deleted during the initial copy."),
             Sentence("Wait for the copy to finish."),
         )
-    while tables := connection.execute(_TABLES.encode(), (name, DROP_AT_ONCE)).fetchall():
-        names = sql.SQL(", ").join(table(name, copy) for _whole, copy, *_size in tables)
+    while tables := connection.execute(_TABLES.encode(), (name, DROP_BATCH_TABLES)).fetchall():
+        names = sql.SQL(", ").join(table(name, copy) for _original, copy, *_size in tables)
         connection.execute(sql.SQL("DROP TABLE {}").format(names))
     connection.execute(sql.SQL("DROP SCHEMA {}").format(sql.Identifier(name)))
     return known[name]
@@ -130,10 +130,10 @@ def now(connection: Connection) -> str:
     return str(fetch_one(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
 
 
-def _name(wanted: str) -> str:
+def _shorten_name(name: str) -> str:
     """Return a name that PostgreSQL won't truncate. A digest keeps shortened names distinct."""
-    encoded = wanted.encode()
+    encoded = name.encode()
     if len(encoded) <= MAX_NAME_LENGTH:
-        return wanted
+        return name
     digest = hashlib.sha256(encoded).hexdigest()[:16]
     return f"{encoded[: MAX_NAME_LENGTH - 17].decode(errors='ignore')} {digest}"

@@ -99,7 +99,7 @@ class BulkJob(BackgroundTask):
                 raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
             self._start(
-                lambda: self._work(action, only),
+                lambda: self._run_action(action, only),
                 action=action,
                 table=only.table,
                 batch=only.batch,
@@ -120,7 +120,7 @@ class BulkJob(BackgroundTask):
             self._thread.join(RESULT_TIMEOUT_S)
         return self.state()
 
-    def _work(self, action: str, only: Filter) -> dict[str, Any]:
+    def _run_action(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
             for _ in range(MAX_PASSES):
                 if not self._reapply_pass(only):

@@ -60,7 +60,7 @@ class Conflict:
             )
         if self.kind == "changed" and self.change.base is None and self.change.note != CHANGED_ON_BOTH:
             return Sentence("%(name)s may also have been changed on the active gateway.", name=name), compare
-        if self.kind in ("changed", "exists") and agrees(self.present, self.change.new_row):
+        if self.kind in ("changed", "exists") and has_values(self.present, self.change.new_row):
             return (
                 Sentence("%(name)s got the same change on the active gateway.", name=name),
                 Sentence("Discard this change if it is the same event. If both must count, enter it again."),
@@ -107,7 +107,7 @@ class Conflict:
                 )
 
 
-def agrees(present: Values | None, values: Values | None) -> bool:
+def has_values(present: Values | None, values: Values | None) -> bool:
     """Return whether a row has these values, in the columns that both have. None stands for no row."""
     if present is None or values is None:
         return present is values
@@ -148,8 +148,8 @@ class Consent:
 
         :raises DataConflict: it may not.
         """
-        shown = json.dumps([self._digest, conflict.change.id, conflict.present], sort_keys=True)
-        self._digest = hashlib.sha256(shown.encode()).hexdigest()[:48]
+        digested = json.dumps([self._digest, conflict.change.id, conflict.present], sort_keys=True)
+        self._digest = hashlib.sha256(digested.encode()).hexdigest()[:48]
         conflict = replace(conflict, seen=self._digest)
         if self._used_up:
             raise conflict.error()

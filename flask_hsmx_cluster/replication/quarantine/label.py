@@ -12,7 +12,7 @@ if TYPE_CHECKING:  # the agent and the web app do not load psycopg
     from ..catalog import SharedTable
 
 #: Characters of a label.
-LONGEST = 80
+MAX_LABEL_LENGTH = 80
 #: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
 _NAMES = (
     "code",
@@ -56,11 +56,11 @@ def choose(
     values = dict(key or {})
     for version in versions:
         values |= version or {}
-    labels = (_listed(values, columns) for columns in (declared, *(_candidates(table) if table else ())))
-    return next(filter(None, labels), _listed(key or {}, key or ()))
+    labels = (_join_values(values, columns) for columns in (declared, *(_candidate_columns(table) if table else ())))
+    return next(filter(None, labels), _join_values(key or {}, key or ()))
 
 
-def name_of(change: Change) -> str:
+def format_change_name(change: Change) -> str:
     return row_name(change["table_name"], change.get("label", ""), change["key"])
 
 
@@ -69,7 +69,7 @@ def row_name(table_name: str, label: str, key: Values | None) -> str:
     return f"{table_name} {label or _listed(key or {}, key or ())}".rstrip()
 
 
-def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
+def _candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
     """Yield name-like columns, then the unique keys that contain text, the primary key first."""
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]
@@ -86,6 +86,6 @@ def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
     yield from unique
 
 
-def _listed(values: Values, columns: Iterable[str]) -> str:
+def _join_values(values: Values, columns: Iterable[str]) -> str:
     text = ", ".join(value for name in columns if (value := values.get(name)) and not is_secret(name))
-    return text if len(text) <= LONGEST else f"{text[: LONGEST - 1]}…"
+    return text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 1]}…"

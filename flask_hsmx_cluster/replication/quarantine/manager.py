@@ -24,7 +24,7 @@ from ..process import ReplicatorProcess
 from . import api, peer_api, worker_api
 from .bulk import BulkJob, bulk_event
 from .filter import RETENTION_DAYS, Filter
-from .label import name_of
+from .label import format_change_name
 from .reapply_requests import ReapplyClient
 from .router import Router
 
@@ -226,7 +226,7 @@ class QuarantineManager(Manager):
         evidence = [Sentence("Changes in its transaction: %(n)s", n=f"{size:,}")] if size > 1 else []
         evidence += [Sentence("The current row was overwritten")] if request.overwrite else []
         self._store.record("reapplied", "info", text, tuple(evidence))
-        return {"made": True, "name": name_of(change), "changes": size}
+        return {"made": True, "name": format_change_name(change), "changes": size}
 
     def _mark_reapplied(self) -> None:
         """Mark what an interrupted action has applied, so that no change counts as discarded while it is in effect."""

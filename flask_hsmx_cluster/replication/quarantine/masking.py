@@ -15,7 +15,7 @@ from ...sentence import Sentence
 from ..api import STATUS, Comparison
 from .api import BulkState, Change, ChangePage, ValuePart
 from .filter import VALUE_FIELDS
-from .label import name_of
+from .label import format_change_name
 
 Event = TypeVar("Event", bound=EventJson)
 MASK: Final = "•••"
@@ -30,10 +30,10 @@ def mask_change(change: Change) -> Change:
     for field in VALUE_FIELDS:
         if columns := change[field]:
             masked[field] = dict.fromkeys(columns, MASK)
-    name = name_of(change)
+    name = format_change_name(change)
     # Version 0.1 sends no label, so the end of the name in its text is unknown.
     rest = change["text"].removeprefix(name) if "label" in change and change["text"].startswith(name) else ""
-    return {**masked, "text": name_of(masked) + rest}
+    return {**masked, "text": format_change_name(masked) + rest}
 
 
 def mask_page(page: ChangePage) -> ChangePage:

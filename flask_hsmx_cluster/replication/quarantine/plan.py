@@ -14,14 +14,16 @@ from ...sentence import Sentence
 from ..catalog import Name
 from ..owner_rights import Owners
 from . import label
-from .conflicts import Conflict, Consent, Kind, agrees
+from .conflicts import Conflict, Consent, Kind, has_values
 from .source import Change
 from .target import Key, Row, Target
 
 Targets = Mapping[Name, Target]
 
 
-def conflict(kind: Kind, target: Target, change: Change, present: Values | None = None, detail: str = "") -> Conflict:
+def make_conflict(
+    kind: Kind, target: Target, change: Change, present: Values | None = None, detail: str = ""
+) -> Conflict:
     known_as = label.choose(target.declared.label, target.table, change.key, [present, change.base, change.new_row])
     return Conflict(kind, change, f"{change.table_name} {known_as}".rstrip(), present, detail)
 
@@ -80,31 +82,33 @@ class Plan:
         new = change.new_row or {}
         if missing := sorted((key.keys() | new.keys()).difference(target.table.columns)):
             detail = Sentence("missing columns: %(columns)s", columns=", ".join(missing))
-            raise conflict("schema", target, change, detail=detail).error()
-        row = self._take(target, change)
+            raise make_conflict("schema", target, change, detail=detail).error()
+        row = self._remove_row(target, change)
         present = row.values if row else None
-        if kind := self._misfit(target, change, present, only_deletes):
+        if kind := self._find_conflict_kind(target, change, present, only_deletes):
             if row is None and change.operation == "update":
                 waits = kind == "order" and not consent.overwrites
-                raise conflict("order" if waits else "gone", target, change).error()
-            consent.require(conflict(kind, target, change, present))
+                raise make_conflict("order" if waits else "gone", target, change).error()
+            consent.require(make_conflict(kind, target, change, present))
         if change.operation == "delete":
             return target.delete(row) if row else ""
         if row is None:
-            self._put(target, key, Row(new))
+            self._put_row(target, key, Row(new))
             return target.insert(new)
         differing = {name: value for name, value in new.items() if row.values.get(name, ...) != value}
         if fixed := [name for name in differing if target.table.every[name].fixed]:
             if not kind and not change.compared:
                 detail = Sentence("an identity column cannot be changed")
-                raise conflict("schema", target, change, present, detail).error()
+                raise make_conflict("schema", target, change, present, detail).error()
             differing = {name: value for name, value in differing.items() if name not in fixed}
-        self._put(target, key, Row(row.values | differing) if differing else row)
+        self._put_row(target, key, Row(row.values | differing) if differing else row)
         return target.update(row, differing) if differing else ""
 
-    def _misfit(self, target: Target, change: Change, present: Values | None, only_deletes: bool) -> Kind | None:
+    def _find_conflict_kind(
+        self, target: Target, change: Change, present: Values | None, only_deletes: bool
+    ) -> Kind | None:
         """Return why a change does not fit a row."""
-        if change.compared and agrees(present, change.new_row):
+        if change.compared and has_values(present, change.new_row):
             return None
         if change.operation == "insert":
             return "exists" if present else None
@@ -114,9 +118,9 @@ class Plan:
             # Whatever else the transaction did, such as a refund, the other deletion may have done too.
             harmless = change.operation == "delete" and only_deletes and target.table.key
             return None if harmless else "changed"
-        return None if agrees(present, change.base) else "changed"
+        return None if has_values(present, change.base) else "changed"
 
-    def _take(self, target: Target, change: Change) -> Row | None:
+    def _remove_row(self, target: Target, change: Change) -> Row | None:
         """Remove the row that a change is about from the plan, and return it."""
         key = change.key or {}
         if change.operation == "insert" and not target.is_unique(key):
@@ -125,11 +129,11 @@ class Plan:
         rows = list(self._rows.get(place, ()))
         if not rows:
             return None
-        row = rows.pop(next((index for index, row in enumerate(rows) if agrees(row.values, change.base)), 0))
+        row = rows.pop(next((index for index, row in enumerate(rows) if has_values(row.values, change.base)), 0))
         self._rows[place] = rows
         return row
 
-    def _put(self, target: Target, key: Iterable[str], row: Row) -> None:
+    def _put_row(self, target: Target, key: Iterable[str], row: Row) -> None:
         """Add a row. Rows with a place come first, so that no statement for another row can take one of them."""
         place = (target, tuple((name, row.values.get(name)) for name in key))
         rows = self._rows.get(place, [])

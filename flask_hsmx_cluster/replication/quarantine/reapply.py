@@ -21,11 +21,11 @@ from ..connections import failures
 from ..owner_rights import Owner, Owners
 from ..scope import Scope
 from .conflicts import Conflict, Consent, is_transient
-from .plan import Plan, conflict, target_of
+from .plan import Plan, make_conflict, target_of
 from .receipts import Receipts
 from .replay_mode import replay_mode
-from .source import Change, Source, Transaction, fits
-from .target import CHECK_DEFERRED, Target, run
+from .source import Change, Source, Transaction, fits_in_memory
+from .target import CHECK_DEFERRED, Target, run_as_owner
 
 _SETTINGS: Final = """
 SET CONSTRAINTS ALL DEFERRED;
@@ -69,22 +69,22 @@ class Reapplier:
         }
         with failures(Sentence("The change cannot be applied again")):
             self._applied = self._receipts.reconcile(self._source.connection)
-            due = []
+            pending = []
             for transaction in self._source.transactions(ids):
-                outcomes |= {row_id: _refusal(state) for row_id, state in transaction.requested.items()}
+                outcomes |= {row_id: _refusal_for_state(state) for row_id, state in transaction.requested.items()}
                 transaction.requested = {key: state for key, state in transaction.requested.items() if state == "kept"}
                 transaction.sizes = {key: size for key, size in transaction.sizes.items() if key not in self._applied}
                 if transaction.requested and transaction.sizes:
                     try:
-                        self._describe(transaction)
-                        due.append(transaction)
+                        self._look_up_tables(transaction)
+                        pending.append(transaction)
                     except (RequestRefused, DataConflict) as error:
                         outcomes |= dict.fromkeys(transaction.requested, error)
-            for group in _groups(due):
+            for group in _group_by_size(pending):
                 outcomes |= self._apply(group, overwrite, seen)
         return outcomes
 
-    def _describe(self, transaction: Transaction) -> None:
+    def _look_up_tables(self, transaction: Transaction) -> None:
         """Look up the tables of a transaction, or raise why it cannot be applied."""
         if transaction.truncates:
             raise RequestRefused(
@@ -116,9 +116,9 @@ class Reapplier:
                 half = len(group) // 2
                 return self._apply(group[:half], overwrite, seen) | self._apply(group[half:], overwrite, seen)
             try:
-                rejection = consent.rejection(self._culprit(group[0], error), error).error()
-            except DataConflict as unseen:
-                rejection = unseen
+                rejection = consent.rejection(self._find_rejected_change(group[0], error), error).error()
+            except DataConflict as unconfirmed:
+                rejection = unconfirmed
             return dict.fromkeys(group[0].requested, rejection)
 
     def _commit(self, group: Sequence[Transaction], consent: Consent) -> Outcomes:
@@ -136,8 +136,8 @@ class Reapplier:
             replay_mode(self._active, tables, self._scope, checks=consent.checks) as defers,
         ):
             self._active.execute(_SETTINGS)
-            acting = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
-            for chunk in self._chunks(group):
+            owner_of = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
+            for chunk in self._load_chunks(group):
                 plan = Plan(targets, owners, (change for _, changes in chunk for change in changes), applied)
                 script: list[tuple[Owner | None, str]] = []
                 for transaction, changes in chunk:
@@ -150,8 +150,8 @@ class Reapplier:
                         continue
                     # Rows that were found by comparison may belong together, so they are checked together.
                     if script and defers and not changes[0].compared:
-                        script.append((script[-1][0] if len(set(acting.values())) == 1 else None, CHECK_DEFERRED))
-                    script += [(acting[target], statement) for target, statement in statements]
+                        script.append((script[-1][0] if len(set(owner_of.values())) == 1 else None, CHECK_DEFERRED))
+                    script += [(owner_of[target], statement) for target, statement in statements]
                     written += [(change.batch, change.id) for change in changes]
                 self._run(owners, script)
             consent.confirm()
@@ -164,12 +164,12 @@ class Reapplier:
         """Run statements as their owners. One without an owner is a check that concerns several."""
         for owner, steps in groupby(script, key=lambda step: step[0]):
             if owner:
-                run(owner, (statement for _, statement in steps))
+                run_as_owner(owner, (statement for _, statement in steps))
             else:
                 owners.check_deferred()
                 self._active.execute("SET CONSTRAINTS ALL DEFERRED")
 
-    def _chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
+    def _load_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
         """Yield a group's changes by transaction. Only a group of one transaction can have several chunks."""
         if len(group) == 1:
             for ids in group[0].chunks():
@@ -190,21 +190,23 @@ class Reapplier:
                     change.base = change.base and declared.as_peer_sees(change.base)
         return [self._loaded[row_id] for row_id in ids]
 
-    def _culprit(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
+    def _find_rejected_change(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
         """Return the change that an error is most likely about, with the row that has its unique value already."""
         changes = [change for change in self._loaded.values() if change.id in transaction.sizes]
         changes = sorted(changes or self._load(next(transaction.chunks())), key=lambda change: change.id)
         for name in transaction.tables:
             target = self._targets[name]
-            suspects = [change for change in changes if (change.schema_name, change.table_name) == name]
-            if suspects and any(relation.name == error.diag.table_name for relation in target.table.relations):
+            candidates = [change for change in changes if (change.schema_name, change.table_name) == name]
+            if candidates and any(relation.name == error.diag.table_name for relation in target.table.relations):
                 with suppress(psycopg.Error):
-                    if taken := self._taken(target, suspects, error.diag.constraint_name):
-                        return taken
-                return conflict("database", target, suspects[0])
-        return conflict("database", target_of(self._targets, changes[0]), changes[0])
+                    if duplicate := self._find_unique_conflict(target, candidates, error.diag.constraint_name):
+                        return duplicate
+                return make_conflict("database", target, candidates[0])
+        return make_conflict("database", target_of(self._targets, changes[0]), changes[0])
 
-    def _taken(self, target: Target, changes: Sequence[Change], index_name: str | None) -> Conflict | None:
+    def _find_unique_conflict(
+        self, target: Target, changes: Sequence[Change], index_name: str | None
+    ) -> Conflict | None:
         """Return the first change whose value in a unique index belongs to a row that no change is about."""
         indexes = (index for relation in target.table.relations for index in relation.indexes)
         columns = next((index.columns for index in indexes if index.name == index_name and index.plain), ())
@@ -219,11 +221,11 @@ class Reapplier:
         for value, change in wanted.items():
             for row in holders.get(value, ()):
                 if tuple((name, row.values.get(name)) for name in change.key or ()) not in changed:
-                    return conflict("unique", target, change, row.values)
+                    return make_conflict("unique", target, change, row.values)
         return None
 
 
-def _refusal(state: str) -> RequestRefused | None:
+def _refusal_for_state(state: str) -> RequestRefused | None:
     if state == "reapplied":
         return RequestRefused(Sentence("This change has already been applied again."))
     if state == "discarded":
@@ -231,14 +233,14 @@ def _refusal(state: str) -> RequestRefused | None:
     return None
 
 
-def _groups(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
+def _group_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
     """Yield runs of transactions that fit into memory together."""
     group: list[Transaction] = []
     rows = size = 0
     for transaction in transactions:
         rows += len(transaction.sizes)
         size += sum(transaction.sizes.values())
-        if group and not fits(rows, size):
+        if group and not fits_in_memory(rows, size):
             yield group
             group = []
             rows = len(transaction.sizes)

@@ -68,7 +68,7 @@ class _Trigger(NamedTuple):
     function: int
 
 
-def only_checks(source: str) -> bool:
+def is_check_only(source: str) -> bool:
     """Return whether a PL/pgSQL trigger function neither writes nor changes its row. If in doubt, it does."""
     code = " ".join(_NOT_CODE.sub(" ", source.lower()).replace('"', "").split())
     return bool(code) and not _ACTS.search(code)
@@ -84,18 +84,20 @@ def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope,
     relations = [relation.oid for table in tables for relation in table.relations]
     names = listed(table.only for table in tables)
     active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))  # no trigger comes or goes from now on
-    pairs = list(_triggers(active, relations, scope, checks))
+    pairs = list(_read_triggers(active, relations, scope, checks))
     changed = [(usual, replaying) for usual, replaying in pairs if usual != replaying]
     rules = active.execute(_RULES, (relations,)).fetchall()
     if changed or rules:
         active.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(names))
-        _store(active, relations, [replaying for _, replaying in changed], [(oid, "D") for oid, _ in rules])
+        _write_enabled_states(
+            active, relations, [replaying for _, replaying in changed], [(oid, "D") for oid, _ in rules]
+        )
     yield any(replaying.deferrable for _, replaying in pairs)
     if changed or rules:
-        _store(active, relations, [usual for usual, _ in changed], rules)
+        _write_enabled_states(active, relations, [usual for usual, _ in changed], rules)
 
 
-def _triggers(
+def _read_triggers(
     active: Connection, relations: list[int], scope: Scope, checks: bool
 ) -> Iterator[tuple[_Trigger, _Trigger]]:
     """Yield each trigger as it is, and as it has to be for a replay."""
@@ -104,7 +106,7 @@ def _triggers(
         internal, function, source, other_schema, other_table, no_action = row[4:]
         other = scope.find(other_schema, other_table) if other_table else None
         if not internal:
-            yield usual, usual if checks and only_checks(source) else usual._replace(enabled="D")
+            yield usual, usual if checks and is_check_only(source) else usual._replace(enabled="D")
         elif function.startswith("RI_FKey_check_"):
             yield usual, usual._replace(deferrable=True)
         elif function.startswith("RI_FKey_") and other and other.kind != "local":
@@ -113,7 +115,9 @@ def _triggers(
             yield usual, usual
 
 
-def _store(active: Connection, relations: list[int], triggers: list[_Trigger], rules: list[tuple[int, str]]) -> None:
+def _write_enabled_states(
+    active: Connection, relations: list[int], triggers: list[_Trigger], rules: list[tuple[int, str]]
+) -> None:
     for statement, rows in ((_SET_TRIGGERS, triggers), (_SET_RULES, rules)):
         if rows:
             active.execute(statement, list(map(list, zip(*rows, strict=True))))

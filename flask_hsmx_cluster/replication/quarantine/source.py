@@ -17,7 +17,7 @@ from ...sentence import Sentence
 from ..connections import Connection, fetch_one
 from .filter import FOUND_BY_COMPARISON, State
 from .store import NEW_KEY, Operation
-from .transactions import members
+from .transactions import members_query
 
 #: Changes, and their stored bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
@@ -26,7 +26,7 @@ CHUNK_BYTES: Final = 2 << 20
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
-FROM {members("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
+FROM {members_query("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
@@ -91,7 +91,7 @@ class Transaction:
         chunk: list[int] = []
         size = 0
         for change_id, stored in self.sizes.items():
-            if chunk and not fits(len(chunk) + 1, size + stored):
+            if chunk and not fits_in_memory(len(chunk) + 1, size + stored):
                 yield chunk
                 chunk = []
                 size = 0
@@ -100,7 +100,7 @@ class Transaction:
         yield chunk
 
 
-def fits(rows: int, size: int) -> bool:
+def fits_in_memory(rows: int, size: int) -> bool:
     return rows <= CHUNK_ROWS and size <= CHUNK_BYTES
 
 
@@ -170,7 +170,7 @@ class Source:
         known = changes | self._read(set(previous.values()) - {0} - changes.keys())
         for change in changes.values():
             earlier = known.get(previous[change.id])
-            base = change.old_row or self._result(earlier, change.new_row or (), known)
+            base = change.old_row or self._row_after(earlier, change.new_row or (), known)
             # A base that a deleted change has left may lack a long value.
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
@@ -187,7 +187,7 @@ class Source:
             self._chains[change.batch] = Chain(self.connection, change.batch)
         return self._chains[change.batch].previous(change.id)
 
-    def _result(self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]) -> Values | None:
+    def _row_after(self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]) -> Values | None:
         """Return the row after a change. An update omits the long values it kept: those in ``columns`` are added."""
         if change is None or change.new_row is None:
             return None

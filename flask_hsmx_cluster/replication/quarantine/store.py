@@ -48,12 +48,12 @@ from .api import Values as Values
 from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State, ValueField
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
-FETCH: Final = 200
+FETCH_MESSAGES: Final = 200
 #: Rows, and bytes in them, that are held in memory before they are written.
 WRITE_ROWS: Final = 5000
 WRITE_BYTES: Final = 16 << 20
 #: Rows that are held in memory when they are shown.
-SHOW: Final = 5
+FETCH_ROWS: Final = 5
 
 #: Identifies a change's transaction, and sorts transactions by their commits. Rows found by comparison have no ``xid``.
 TRANSACTION: Final = "kept_at, end_lsn, (CASE xid WHEN 0 THEN id + 4294967296 ELSE xid END)"
@@ -99,10 +99,10 @@ UPDATE hsmx_cluster.quarantine SET old_row = NULL WHERE id = ANY(ARRAY(
 _COLUMNS = "id, batch, source_node, term, end_lsn::text, committed_at, kept_at, schema_name, table_name, operation, \
 key, new_row, old_row, state, note"
 #: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
-_CUT = """CASE WHEN {0} IS NOT NULL THEN coalesce((
+_TRUNCATED_VALUES = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
 #: The last change that has a row's values. Those of a deletion may be unknown.
-_LAST_VALUES = f"""SELECT {_CUT.format("new_row", label.LONGEST + 1)} FROM hsmx_cluster.quarantine
+_LAST_VALUES = f"""SELECT {_TRUNCATED_VALUES.format("new_row", label.MAX_LABEL_LENGTH + 1)} FROM hsmx_cluster.quarantine
 WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
 ORDER BY id + 0 DESC LIMIT 1"""
 _ROW = "schema_name, table_name, coalesce(key, 'null')"
@@ -197,7 +197,7 @@ class Changes:
     def __init__(self, tables: Iterable[SharedTable]) -> None:
         self._by_oid = {table.oid: table for table in tables}
         self._by_name = {(table.schema, table.name): table for table in self._by_oid.values()}
-        self._places: dict[int, tuple[Relation, tuple[int, ...]]] = {}
+        self._positions: dict[int, tuple[Relation, tuple[int, ...]]] = {}
 
     def table(self, relation: Relation) -> SharedTable | None:
         """Return a relation's table, which may have been renamed since; None for a partition or what is not shared."""
@@ -218,28 +218,28 @@ class Changes:
 
     def columns(self, relation: Relation) -> int:
         """Return how many of a row's first columns have the whole key."""
-        return max(self._placed(relation), default=-1) + 1
+        return max(self._key_positions(relation), default=-1) + 1
 
     def _key(self, relation: Relation, row: Row, old: Row | None = None) -> Key | None:
         """Return the key of a row. An unchanged TOAST value in the key is taken from the old row."""
         key = []
-        for place in self._placed(relation):
-            value = row[place]
+        for position in self._key_positions(relation):
+            value = row[position]
             if value is UNCHANGED and old is not None:
-                value = old[place]
+                value = old[position]
             if not isinstance(value, str):
                 return None
             key.append(value)
         return tuple(key) or None
 
-    def _placed(self, relation: Relation) -> tuple[int, ...]:
+    def _key_positions(self, relation: Relation) -> tuple[int, ...]:
         """Return the positions of the key columns; empty if the table had another key at that time."""
-        known = self._places.get(relation.id)
+        known = self._positions.get(relation.id)
         if known is None or known[0] is not relation:
             table = self.table(relation)
-            sent = {column.name: place for place, column in enumerate(relation.columns) if column.in_key}
+            sent = {column.name: position for position, column in enumerate(relation.columns) if column.in_key}
             key = table.key if table and set(table.key) <= set(sent) else ()
-            known = self._places[relation.id] = relation, tuple(sent[name] for name in key)
+            known = self._positions[relation.id] = relation, tuple(sent[name] for name in key)
         return known[1]
 
 
@@ -265,11 +265,11 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
         transactions = kept = 0
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
-            cursor.itersize = FETCH
+            cursor.itersize = FETCH_MESSAGES
             cursor.execute(peek(slot.name, upto, slot.publications))
             writer = _Writer(own, batch, source, Changes(shared_tables(own, slot.publications).values()), known)
             stream = (data for (data,) in cursor)
-            writer.take(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
+            writer.write_stream(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
             transactions += writer.transactions
             kept += writer.rows
         own.execute(_DIRTY, (batch,))
@@ -300,11 +300,11 @@ class _Writer:
         self._source = source
         self._changes = changes
         self._known = known
-        self._waiting: list[list[Any]] = []
+        self._buffered: list[list[Any]] = []
         self._size = 0
         self._written_early = False
 
-    def take(self, stream: Iterable[bytes], fork: int, own: int) -> None:
+    def write_stream(self, stream: Iterable[bytes], fork: int, own: int) -> None:
         """Read whole transactions, and keep those after both the fork and our last promotion."""
         begin: Begin | None = None
         wanted = False
@@ -312,7 +312,7 @@ class _Writer:
         for message in Decoder().decode_all(stream):
             if isinstance(message, Begin):
                 begin = message
-                first = len(self._waiting)
+                first = len(self._buffered)
                 # Decided by where the commit record begins, because that is known first; checked at the commit.
                 wanted = begin.final_lsn >= max(fork, own) and (begin.xid, begin.committed_at) not in self._known
             elif isinstance(message, Origin):
@@ -320,22 +320,22 @@ class _Writer:
             elif isinstance(message, Commit):
                 if begin is None or (begin.final_lsn >= fork) != (message.end_lsn > fork):
                     raise MalformedMessage(Sentence("%(fork)s is inside a transaction", fork=int_to_lsn(fork)))
-                self._end(begin, message, first)
+                self._end_transaction(begin, message, first)
                 begin = None
             elif isinstance(message, Change) and wanted:
                 if begin is None:
                     raise MalformedMessage(Sentence("a change outside a transaction"))
-                self._change(message, begin)
+                self._buffer_change(message, begin)
         if begin is not None:
             raise MalformedMessage(Sentence("an unterminated transaction"))
         self._write()
 
-    def _change(self, change: Change, begin: Begin) -> None:
+    def _buffer_change(self, change: Change, begin: Begin) -> None:
         for relation in change.relations if isinstance(change, Truncate) else (change.relation,):
             table = self._changes.table(relation)
             name = (table.schema, table.name) if table else (relation.schema, relation.table)
-            values = _values(change, relation, table.key if table else None)
-            self._waiting.append(
+            values = _to_json_values(change, relation, table.key if table else None)
+            self._buffered.append(
                 [
                     self._batch,
                     self._source.node,
@@ -349,31 +349,33 @@ class _Writer:
                 ]
             )
             self._size += sum(len(value) for row in values[1:] if row for value in row.obj.values() if value)
-        if len(self._waiting) >= WRITE_ROWS or self._size >= WRITE_BYTES:
+        if len(self._buffered) >= WRITE_ROWS or self._size >= WRITE_BYTES:
             self._written_early = True
             self._write()
 
-    def _end(self, begin: Begin, commit: Commit, first: int) -> None:
+    def _end_transaction(self, begin: Begin, commit: Commit, first: int) -> None:
         end = int_to_lsn(commit.end_lsn)
         if self._written_early:
             self._own.execute(_SET_END, (end, self._batch, begin.xid, _UNKNOWN_END))
             first = 0
-        for row in self._waiting[first:]:
+        for row in self._buffered[first:]:
             row[4] = end
-        if self._written_early or len(self._waiting) > first:
+        if self._written_early or len(self._buffered) > first:
             self.transactions += 1
         self._written_early = False
 
     def _write(self) -> None:
-        self.rows += len(self._waiting)
+        self.rows += len(self._buffered)
         with self._own.cursor() as cursor, cursor.copy(_COPY) as copy:
-            for row in self._waiting:
+            for row in self._buffered:
                 copy.write_row(row)
-        self._waiting.clear()
+        self._buffered.clear()
         self._size = 0
 
 
-def _values(change: Change, relation: Relation, key: tuple[str, ...] | None) -> tuple[Operation, *tuple[Any, ...]]:
+def _to_json_values(
+    change: Change, relation: Relation, key: tuple[str, ...] | None
+) -> tuple[Operation, *tuple[Any, ...]]:
     """Return the operation and, as JSON, the row's key, the row afterwards and before.
 
     The key is the one that the row had before the change.
@@ -382,33 +384,33 @@ def _values(change: Change, relation: Relation, key: tuple[str, ...] | None) -> 
         return "truncate", None, None, None
     whole = relation.identity == "f"
     columns = key or tuple(column.name for column in relation.columns if column.in_key or whole)
-    new = None if isinstance(change, Delete) else _named(relation, change.new)
-    old = None if isinstance(change, Insert) or change.old is None else _named(relation, change.old)
+    new = None if isinstance(change, Delete) else _values_by_column(relation, change.new)
+    old = None if isinstance(change, Insert) or change.old is None else _values_by_column(relation, change.old)
     before = old or new or {}
     row_key = {name: before.get(name) for name in columns}
     operation: Operation = "insert" if isinstance(change, Insert) else "update" if new is not None else "delete"
     return operation, Jsonb(row_key), new and Jsonb(new), Jsonb(old) if old and whole else None
 
 
-def _named(relation: Relation, row: Row) -> Values:
+def _values_by_column(relation: Relation, row: Row) -> Values:
     return {column.name: value for column, value in zip(relation.columns, row, strict=True) if value is not UNCHANGED}
 
 
 # Showing -----------------------------------------------------------------------------------------------------------
 
 
-def stream(own: Connection, only: Filter, longest: int) -> Generator[QuarantinedRow, None, None]:
+def stream(own: Connection, only: Filter, max_length: int) -> Generator[QuarantinedRow, None, None]:
     """Yield rows in the order in which the changes were made, few at a time.
 
-    :param longest: characters of each value.
+    :param max_length: characters of each value.
     """
-    condition, parameters = where(only)
-    columns = _columns(longest)
+    condition, parameters = build_condition(only)
+    columns = _select_columns(max_length)
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE {condition} AND id > %s ORDER BY id LIMIT %s"
     with own.transaction(), own.cursor("hsmx_quarantine") as cursor:
-        cursor.itersize = SHOW
-        for found in cursor.execute(query.encode(), (*parameters, only.after, only.limit)):
-            yield QuarantinedRow(*found)
+        cursor.itersize = FETCH_ROWS
+        for values in cursor.execute(query.encode(), (*parameters, only.after, only.limit)):
+            yield QuarantinedRow(*values)
 
 
 @dataclass(frozen=True)
@@ -426,7 +428,7 @@ class Group:
 
 def groups(own: Connection, only: Filter) -> list[Group]:
     """Return the rows that have changes. The tables take turns, so that a busy one hides no other."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), count(*), count(*) OVER (PARTITION BY schema_name, table_name)
         FROM hsmx_cluster.quarantine WHERE {condition} GROUP BY schema_name, table_name, key
@@ -435,7 +437,7 @@ def groups(own: Connection, only: Filter) -> list[Group]:
 
 
 def count(own: Connection, only: Filter) -> int:
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
 
 
@@ -450,19 +452,19 @@ def newest(own: Connection) -> int:
     return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
-def row(own: Connection, row_id: int, longest: int | None = None) -> QuarantinedRow | None:
+def row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
     """Return one row.
 
-    :param longest: characters of each value; None: all of them.
+    :param max_length: characters of each value; None: all of them.
     """
-    columns = _COLUMNS if longest is None else _columns(longest)
+    columns = _COLUMNS if max_length is None else _select_columns(max_length)
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE id = %s"
-    found = own.execute(query.encode(), (row_id,)).fetchone()
-    return None if found is None else QuarantinedRow(*found)
+    values = own.execute(query.encode(), (row_id,)).fetchone()
+    return None if values is None else QuarantinedRow(*values)
 
 
 def piece(
-    own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int
+    own: Connection, row_id: int, which: ValueField, column: str, offset: int, max_length: int
 ) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
 
@@ -471,25 +473,25 @@ def piece(
     assert which in VALUE_FIELDS
     value = f"{which} ->> %s"
     query = f"SELECT substr({value}, %s, %s), length({value}) FROM hsmx_cluster.quarantine WHERE id = %s"
-    found = own.execute(query.encode(), (column, offset + 1, most, column, row_id)).fetchone()
-    return None if found is None or found[0] is None else (found[0], found[1])
+    part = own.execute(query.encode(), (column, offset + 1, max_length, column, row_id)).fetchone()
+    return None if part is None or part[0] is None else (part[0], part[1])
 
 
 def ids(own: Connection, only: Filter) -> list[int]:
     """Return the rows' ids, in the order in which the changes were made."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     query = f"SELECT id FROM hsmx_cluster.quarantine WHERE {condition} AND id > %s ORDER BY id LIMIT %s"
-    return [found for (found,) in own.execute(query.encode(), (*parameters, only.after, only.limit))]
+    return [change_id for (change_id,) in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
-def _columns(longest: int) -> str:
+def _select_columns(max_length: int) -> str:
     columns = _COLUMNS
     for name in VALUE_FIELDS:
-        columns = columns.replace(name, _CUT.format(name, longest))
+        columns = columns.replace(name, _TRUNCATED_VALUES.format(name, max_length))
     return columns
 
 
-def where(only: Filter) -> tuple[str, list[object]]:
+def build_condition(only: Filter) -> tuple[str, list[object]]:
     """Return the SQL condition of a filter, and its parameters."""
     conditions: dict[str, object] = {
         "state = %s": only.state,

@@ -51,7 +51,7 @@ class Row(NamedTuple):
     place: tuple[int, str] | None = None
 
 
-def run(owner: Owner, statements: Iterable[str]) -> None:
+def run_as_owner(owner: Owner, statements: Iterable[str]) -> None:
     """Run statements in one round trip. Each must write exactly one row."""
     block = sql.SQL(_RUN).format(json.dumps(list(statements), ensure_ascii=False))
     owner.execute(sql.SQL("DO {}").format(block.as_string(owner.connection)))

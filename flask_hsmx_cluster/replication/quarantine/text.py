@@ -13,7 +13,7 @@ from ..api import Comparison, RepairSummary, TableComparison
 from ..verdict import Verdict
 from .api import Action, Archive, BulkState, Change, ChangePage, Reapplied, Values
 from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES
-from .label import name_of
+from .label import format_change_name
 
 #: Longest value shown in a table, characters.
 MAX_VALUE_LENGTH = 300
@@ -43,7 +43,7 @@ def describe_state(name: str) -> str:
 
 def describe_change(row: Change) -> str:
     """Return a quarantined change in words: ``voucher K7QM-2B created``."""
-    name = escape_controls(name_of(row))
+    name = escape_controls(format_change_name(row))
     if row["note"] == FOUND_BY_COMPARISON:
         if row["operation"] == "insert":
             return _("%(name)s existed on one gateway only", name=name)
@@ -94,7 +94,7 @@ def describe_transaction(row: Change) -> str:
 
 
 def format_row_name(row: Change) -> str:
-    return escape_controls(name_of(row))
+    return escape_controls(format_change_name(row))
 
 
 def describe_retention() -> str:
@@ -281,7 +281,7 @@ class ActionTexts:
     danger: bool
 
     @property
-    def describe_state(self) -> str:
+    def state(self) -> str:
         return self.states[0]
 
 

@@ -13,7 +13,7 @@ from ...sentence import Sentence
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from .filter import RETENTION_DAYS, Filter, State
-from .store import NEW_KEY, TRANSACTION, where
+from .store import NEW_KEY, TRANSACTION, build_condition
 
 #: Rows that one statement of :func:`expire` touches.
 EXPIRE_ROWS: Final = 20_000
@@ -24,7 +24,7 @@ START: Final[Position] = ("-infinity", "0/0", "0")
 
 # A resync that has not finished still needs its rows, and would store them again.
 _RESYNCED: Final = "batch NOT IN (SELECT batch FROM hsmx_cluster.dirty_key)"
-_DATE: Final = f"""
+_SET_DECIDED_AT: Final = f"""
 UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THEN now() END WHERE id IN (
     SELECT id FROM hsmx_cluster.quarantine
     WHERE (decided_at IS NULL) = (state <> 'kept' OR schema_name = '{SCHEMA}') LIMIT {EXPIRE_ROWS})"""
@@ -32,7 +32,7 @@ _EXPIRED: Final = f"""
 SELECT id FROM hsmx_cluster.quarantine WHERE decided_at < now() - interval '{RETENTION_DAYS} days'
     AND (state <> 'kept' OR schema_name = '{SCHEMA}') AND {_RESYNCED} LIMIT {EXPIRE_ROWS}"""
 # A change starts from the result of the row's previous one. If that one is deleted, the result becomes its old row.
-_HAND_ON_RESULTS: Final = f"""
+_PASS_ON_OLD_ROWS: Final = f"""
 UPDATE hsmx_cluster.quarantine AS heir SET old_row = (
     SELECT coalesce(old_row, '{{}}') || new_row FROM hsmx_cluster.quarantine WHERE id = change.previous)
 FROM (
@@ -49,7 +49,7 @@ FROM (
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
 
 
-def members(condition: str) -> str:
+def members_query(condition: str) -> str:
     """Return a FROM clause: ``chosen`` is a transaction with changes that meet a condition, ``member`` each change.
 
     ``chosen.ids`` are those that meet it. ``OFFSET 0`` keeps the planner to one index lookup for each transaction.
@@ -76,7 +76,7 @@ class Page:
 
 def page(own: Connection, only: Filter, after: Position) -> Page:
     """Return the transactions of the next ``only.limit`` changes that match."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), at::text, lsn::text, number::text FROM (
             SELECT id, {TRANSACTION} FROM hsmx_cluster.quarantine
@@ -104,18 +104,18 @@ def sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int
 
 def count(own: Connection, only: Filter) -> int:
     """Return how many changes an action takes: those that match, and those committed with them."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     if not (only.table or only.row or only.ids):
         return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
-    state, values = where(replace(Filter(), state=only.state, decided=only.decided))
-    return int(fetch_one(own, f"SELECT count(*) FROM {members(condition)} WHERE {state}", *parameters, *values))
+    state, values = build_condition(replace(Filter(), state=only.state, decided=only.decided))
+    return int(fetch_one(own, f"SELECT count(*) FROM {members_query(condition)} WHERE {state}", *parameters, *values))
 
 
 def mark(own: Connection, ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of the transactions of those changes that are in state ``before``; return how many changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
-        WHERE id = ANY(ARRAY(SELECT member.id FROM {members("id = ANY(%(ids)s) AND state || '' = %(before)s")}
+        WHERE id = ANY(ARRAY(SELECT member.id FROM {members_query("id = ANY(%(ids)s) AND state || '' = %(before)s")}
                              WHERE member.state = %(before)s))"""
     with failures(Sentence("The quarantine cannot be written")):
         return own.execute(query.encode(), {"ids": list(ids), "before": before, "after": after}).rowcount
@@ -126,8 +126,8 @@ def delete(own: Connection, ids: Sequence[int], state: str) -> int:
 
     :param state: only those in this state; "": in either.
     """
-    condition, values = where(Filter(state=state, decided=True))
-    query = f"SELECT member.id FROM {members('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
+    condition, values = build_condition(Filter(state=state, decided=True))
+    query = f"SELECT member.id FROM {members_query('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
     with failures(Sentence("The quarantine cannot be written")):
         return _delete(own, query, list(ids), *values)
 
@@ -138,7 +138,7 @@ def expire(own: Connection) -> tuple[int, bool]:
     Versions before 0.3 note no time, so the time of their decisions begins now.
     """
     with failures(Sentence("The quarantine cannot be written")):
-        if own.execute(_DATE.encode()).rowcount == EXPIRE_ROWS:
+        if own.execute(_SET_DECIDED_AT.encode()).rowcount == EXPIRE_ROWS:
             return 0, True
         deleted = _delete(own, _EXPIRED)
     return deleted, deleted == EXPIRE_ROWS
@@ -149,5 +149,5 @@ def _delete(own: Connection, query: str, *parameters: object) -> int:
     with own.transaction():
         ids = fetch_one(own, f"SELECT ARRAY({query})", *parameters)
         own.execute("SET LOCAL enable_seqscan = off")  # without statistics, each row would read the whole table
-        own.execute(_HAND_ON_RESULTS.encode(), {"ids": ids}, prepare=False)
+        own.execute(_PASS_ON_OLD_ROWS.encode(), {"ids": ids}, prepare=False)
         return own.execute("DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(%s)", (ids,)).rowcount

@@ -23,12 +23,12 @@ from .store import QuarantinedRow
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
 PAGE_BYTES: Final = 120_000
 #: JSON bytes for the values of one row, in a list and in the detail view.
-BRIEF_BYTES: Final = 2_000
-WHOLE_BYTES: Final = 100_000
+LIST_VALUE_BYTES: Final = 2_000
+DETAIL_VALUE_BYTES: Final = 100_000
 #: Tables that a list can be narrowed down to.
 MAX_TABLES: Final = 200
 #: Bytes of a JSON escape for one character.
-_WIDEST: Final = 6
+_MAX_ESCAPE_BYTES: Final = 6
 #: Number of recent resyncs that a list offers as filters.
 MAX_BATCHES: Final = 50
 _BATCHES = f"""
@@ -40,7 +40,7 @@ SELECT schema_name || '.' || table_name, count(*) FROM hsmx_cluster.quarantine
 WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MAX_TABLES}
 """
 #: Characters of a value per reply. Even fully escaped, they must fit into one message between the agents.
-PIECE: Final = 80_000
+VALUE_PART_LENGTH: Final = 80_000
 
 
 class _CountedList(ChangeList, ChangeCounts):
@@ -56,7 +56,7 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     page_bytes = 0
     next_after = None
     labels = store.Labels(own, scope)
-    max_bytes = WHOLE_BYTES if only.whole else BRIEF_BYTES
+    max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
     # The extra character reveals that the database has truncated a value.
     with closing(_read_entries(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
         for row, group in entries:
@@ -88,15 +88,15 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
 
 
 def _read_entries(
-    own: Connection, only: Filter, longest: int
+    own: Connection, only: Filter, max_length: int
 ) -> Generator[tuple[QuarantinedRow, store.Group | None], None, None]:
     """Yield the changes of a list, each with its group if the list is grouped."""
     if not only.grouped:
-        with closing(store.stream(own, only, longest)) as rows:
+        with closing(store.stream(own, only, max_length)) as rows:
             yield from ((row, None) for row in rows)
         return
     for group in store.groups(own, only):
-        if row := store.row(own, group.first, longest):
+        if row := store.row(own, group.first, max_length):
             yield row, group
 
 
@@ -131,16 +131,16 @@ def to_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> 
     if len(json.dumps({field: change[field] for field in VALUE_FIELDS})) > max_bytes:
         change["shortened"] = True
         value_count = sum(len(change[field] or ()) for field in VALUE_FIELDS)
-        longest = max(16, max_bytes // (_WIDEST * value_count))
+        max_length = max(16, max_bytes // (_MAX_ESCAPE_BYTES * value_count))
         for field in VALUE_FIELDS:
             if columns := change[field]:
-                change[field] = {column: clip(value, longest) for column, value in columns.items()}
+                change[field] = {column: clip(value, max_length) for column, value in columns.items()}
     return change
 
 
-def clip(value: str | None, longest: int) -> str | None:
+def clip(value: str | None, max_length: int) -> str | None:
     """Return a text of at most that many characters, with ``…`` where it was cut."""
-    return value if value is None or len(value) <= longest else f"{value[: longest - 1]}…"
+    return value if value is None or len(value) <= max_length else f"{value[: max_length - 1]}…"
 
 
 class QuarantineView:
@@ -162,19 +162,21 @@ class QuarantineView:
     @handles(worker_api.WorkerGetChange)
     def get_change(self, request: worker_api.WorkerGetChange) -> Change:
         own = self._connection()
-        row = store.row(own, request.row_id, WHOLE_BYTES + 1)
+        row = store.row(own, request.row_id, DETAIL_VALUE_BYTES + 1)
         if row is None or row.schema_name == SCHEMA:
             raise RequestRefused(
                 Sentence("There is no change %(row_id)s in quarantine.", row_id=request.row_id),
                 Sentence("Reload the list."),
             )
-        change = to_change(store.Labels(own, self._setup().scope).add(row), request.names, WHOLE_BYTES)
+        change = to_change(store.Labels(own, self._setup().scope).add(row), request.names, DETAIL_VALUE_BYTES)
         _add_transaction_sizes(own, [change])
         return change
 
     @handles(worker_api.WorkerGetValue)
     def get_value(self, request: worker_api.WorkerGetValue) -> ValuePart:
-        part = store.piece(self._connection(), request.row_id, request.which, request.column, request.offset, PIECE)
+        part = store.piece(
+            self._connection(), request.row_id, request.which, request.column, request.offset, VALUE_PART_LENGTH
+        )
         if part is None:
             raise RequestRefused(Sentence("There is no such value in quarantine."), Sentence("Reload the list."))
         return {"text": part[0], "length": part[1]}

@@ -37,8 +37,8 @@ def test_a_secret_in_the_key_is_left_out() -> None:
 
 
 def test_the_newest_values_are_used_and_shortened() -> None:
-    found = label.choose(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
-    assert found == "x" * (label.LONGEST - 1) + "…"
+    chosen = label.choose(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
+    assert chosen == "x" * (label.MAX_LABEL_LENGTH - 1) + "…"
 
 
 def test_a_label_is_neither_compared_nor_sent_to_the_released_version() -> None:

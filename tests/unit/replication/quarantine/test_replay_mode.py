@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.replication.quarantine.replay_mode import only_checks
+from flask_hsmx_cluster.replication.quarantine.replay_mode import is_check_only
 
 
 @pytest.mark.parametrize(
@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.quarantine.replay_mode import only_checks
     ],
 )
 def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
-    assert only_checks(f"BEGIN {body} END")
+    assert is_check_only(f"BEGIN {body} END")
 
 
 @pytest.mark.parametrize(
@@ -38,4 +38,4 @@ def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
     ],
 )
 def test_a_trigger_that_may_act_is_not_taken_for_a_check(body: str) -> None:
-    assert not only_checks(f"BEGIN {body} END")
+    assert not is_check_only(f"BEGIN {body} END")
