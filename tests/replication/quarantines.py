@@ -5,13 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from flask_hsmx_cluster.core.rpc.request import Reply, WorkerRequest
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import Connection, connect
 from flask_hsmx_cluster.replication.names import PEER_ROLE
+from flask_hsmx_cluster.replication.quarantine import worker_api
 from flask_hsmx_cluster.replication.quarantine.applying import Applying
-from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob
+from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
+from flask_hsmx_cluster.worker import WorkerDispatcher
 
 from ..waiting import within
 from .gateways import Gateway, TwoGateways
@@ -21,7 +24,10 @@ WITHIN_S = 600
 
 
 class Quarantine:
-    """The quarantine of ``holder``, by default gateway ``a``. The active gateway is ``b``."""
+    """The quarantine of ``holder``, by default gateway ``a``. The active gateway is ``b``.
+
+    It stands in for both the worker and the active gateway of a bulk job.
+    """
 
     def __init__(self, two: TwoGateways, holder: Gateway | None = None) -> None:
         self._holder = holder = holder or two.a
@@ -30,11 +36,11 @@ class Quarantine:
         setup = ReplicatorConfig(two.b.server.dsn, two.b.id, peer, two.scope)
         self.own = QuarantineView(lambda: holder.connection, lambda: replace(setup, scope=two.scope))
         self.active = Applying(lambda: connect(setup.dsn), lambda: replace(setup, scope=two.scope), self._as_peer)
-        self.verbs = self.own.verbs()
+        self._handlers = WorkerDispatcher(self.own, self.active)
         self.ended: list[dict[str, Any]] = []
         #: The transactions that bulk jobs have applied, in that order.
         self.applied: list[int] = []
-        self.job = BulkJob(BulkActions(self._ask, self._make, self.ended.append, self._release))
+        self.job = BulkJob(self, self, self.ended.append)
 
     def do(self, action: str, **only: Any) -> dict[str, Any]:
         """Run a bulk action, and return its final state."""
@@ -44,24 +50,32 @@ class Quarantine:
 
     def apply(self, row_id: int, *, overwrite: bool = False, seen: str = "") -> None:
         """Apply one transaction, or raise why not."""
-        self.active.make(row_id, self._there, overwrite, seen)
-        self.own.mark_transactions([row_id], "kept", "reapplied")
-        self._release()
+        self.reapply_unmarked(row_id, overwrite=overwrite, seen=seen)
+        self.send(worker_api.MarkTransactions(ids=[row_id], before="kept", after="reapplied"))
+        self.end_reapply()
+
+    def reapply_unmarked(self, row_id: int, overwrite: bool = False, **options: Any) -> worker_api.ReapplyProgress:
+        return self.send(
+            worker_api.WorkerReapplyChange(row_id=row_id, there=self._there, overwrite=overwrite, **options)
+        )
+
+    def list_changes(self, **only: Any) -> Any:
+        return self.send(worker_api.WorkerListChanges(names={}, **only))
 
     def states(self) -> dict[str, int]:
         query = "SELECT state, count(*)::int FROM hsmx_cluster.quarantine WHERE schema_name = 'public' GROUP BY 1"
         return dict(self._holder.execute(query))
 
-    def _ask(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        return self.verbs[verb](**arguments)
+    def send(self, request: WorkerRequest[Reply]) -> Reply:
+        return self._handlers.dispatch(self._handlers.read(request.wire_name, request.to_json()))
 
-    def _make(self, ids: list[int]) -> dict[str, Any]:
-        reply = self.active.make_some(ids, self._there, wait_s=1.0)
+    def reapply_changes(self, ids: list[int], wait_s: float | None = 1.0) -> worker_api.ReapplyResults:
+        reply = self.send(worker_api.WorkerReapplyChanges(ids=ids, there=self._there, wait_s=wait_s))
         self.applied += reply["made"]
         return reply
 
-    def _release(self) -> None:
-        self.active.release()
+    def end_reapply(self) -> None:
+        self.send(worker_api.WorkerEndReapply())
 
     def _as_peer(self) -> Connection:
         connection = connect(self._holder.server.dsn)

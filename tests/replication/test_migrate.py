@@ -138,7 +138,7 @@ def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form
     assert prices(b) == ["450"]
 
 
-def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
+def test_manual_migration_keeps_the_meaning_of_a_column(form: Form) -> None:
     gateways, _ = form()
     refused = (
         "ALTER TABLE guest ALTER price TYPE numeric(10, 2) USING price / 100.0",
@@ -172,7 +172,7 @@ def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
+def test_manual_migration_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))
     a = gateways.a
@@ -192,7 +192,7 @@ def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gate
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) -> None:
+def test_manual_migration_step_that_asks_an_engine_counts_as_skipped_too(form: Form) -> None:
     copy = f"""from flask_hsmx_cluster import may_write
     if may_write(op.get_bind().engine): {sql("UPDATE guest SET email = mail")}"""
     gateways, history = form(sql("ALTER TABLE guest ADD email text"), copy, sql("ALTER TABLE guest DROP mail"))
@@ -201,7 +201,7 @@ def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) ->
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
+def test_manual_migration_step_is_not_skipped_on_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
     a = gateways.a
     b = gateways.b
@@ -218,7 +218,7 @@ def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
+def test_manual_migration_step_is_not_taken_on_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
     a = gateways.a
     b = gateways.b
@@ -235,7 +235,7 @@ def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_past_it(form: Form) -> None:
+def test_manual_migration_unguarded_step_is_refused_unless_the_passive_gateway_got_past_it(form: Form) -> None:
     own_guard = f"if op.get_bind().exec_driver_sql('SELECT hsmx_cluster.leased()').scalar(): {sql(DOUBLE)}"
     gateways, history = form(own_guard, sql("INSERT INTO log VALUES (1)"))
     a = gateways.a
@@ -251,7 +251,7 @@ def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_pas
 
 
 @pytest.mark.thorough
-def test_by_hand_a_filled_table_is_copied_before_a_failover_whatever_the_firmware(form: Form) -> None:
+def test_manual_migration_filled_table_is_copied_before_a_failover_whatever_the_firmware(form: Form) -> None:
     gateways, history = form(NEW_DEVICE, guarded(FILL_DEVICE))
     a = gateways.a
     b = gateways.b
@@ -265,7 +265,7 @@ def test_by_hand_a_filled_table_is_copied_before_a_failover_whatever_the_firmwar
 
 
 @pytest.mark.thorough
-def test_by_hand_a_volatile_default_is_copied_from_the_active_gateway(form: Form) -> None:
+def test_manual_migration_volatile_default_is_copied_from_the_active_gateway(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
     for gateway in (gateways.b, gateways.a):
         gateway.migrate_by_hand(history)

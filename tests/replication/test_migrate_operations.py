@@ -69,7 +69,7 @@ def test_the_command_renames_the_only_table_of_a_stream(form: Form, name: str, k
     assert quarantine(gateways) == []
 
 
-def test_by_hand_a_volatile_default_is_copied_after_a_failover_too(form: Form) -> None:
+def test_manual_migration_volatile_default_is_copied_after_a_failover_too(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
     a = gateways.a
     b = gateways.b
@@ -83,7 +83,7 @@ def test_by_hand_a_volatile_default_is_copied_after_a_failover_too(form: Form) -
 
 
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_by_hand_rows_written_meanwhile_get_one_default(form: Form, fails_over: bool) -> None:
+def test_manual_migration_rows_written_meanwhile_get_one_default(form: Form, fails_over: bool) -> None:
     add = sql("ALTER TABLE guest ADD nights int DEFAULT 7")
     gateways, history = form(add, sql("ALTER TABLE guest ALTER nights SET DEFAULT 1"))
     a = gateways.a
@@ -99,7 +99,7 @@ def test_by_hand_rows_written_meanwhile_get_one_default(form: Form, fails_over: 
     assert quarantine(gateways) == []
 
 
-def test_by_hand_a_step_that_finds_no_row_on_the_passive_gateway_counts_as_skipped(form: Form) -> None:
+def test_manual_migration_step_that_finds_no_row_on_the_passive_gateway_counts_as_skipped(form: Form) -> None:
     gateways, history = form(sql("INSERT INTO log SELECT id FROM guest WHERE price > 900"))
     a = gateways.a
     b = gateways.b

@@ -45,7 +45,7 @@ def migrate(migrations: Migrations, gateway: Gateway, revision: str = "head") ->
     migrations.upgrade(partial(psycopg.connect, gateway.server.dsn), revision)
 
 
-def compared(gateways: TwoGateways) -> list[Finding]:
+def compare_schemas(gateways: TwoGateways) -> list[Finding]:
     return checks.compare(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
 
 
@@ -53,26 +53,28 @@ def codes(gateway: Gateway) -> list[str]:
     return [code for (code,) in gateway.execute("SELECT code FROM voucher ORDER BY id")]
 
 
-def test_passive_first_rows_flow_before_between_and_after(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_replication_continues_if_the_passive_gateway_migrates_first(gateways: TwoGateways, tmp_path: Path) -> None:
     a = gateways.a
     b = gateways.b
     migrations = Migrations(tmp_path, COLOUR, PRICE)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     migrate(migrations, b)
-    assert {(finding.key, finding.blocking) for finding in compared(gateways)} == {("schema_column_more", False)}
+    assert {(finding.key, finding.blocking) for finding in compare_schemas(gateways)} == {("schema_column_more", False)}
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'between')")
     gateways.settle(a, b)
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour, price) VALUES (3, 'after', 'red', 9)")
     gateways.settle(a, b)
-    assert compared(gateways) == []
+    assert compare_schemas(gateways) == []
     assert codes(b) == ["before", "between", "after"]
     rows = "SELECT id, colour, price FROM voucher ORDER BY id"
     assert a.execute(rows) == b.execute(rows) == [(1, None, 7), (2, None, 7), (3, "red", 9)]
     assert a.execute("SELECT * FROM alembic_version") == b.execute("SELECT * FROM alembic_version") == [("2",)]
 
 
-def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
     a = gateways.a
     b = gateways.b
     migrations = Migrations(tmp_path, COLOUR)
@@ -80,7 +82,7 @@ def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGate
     gateways.settle(a, b)
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour) VALUES (2, 'stopped', 'red')")
-    (finding,) = compared(gateways)
+    (finding,) = compare_schemas(gateways)
     assert finding.blocking
     assert finding.key == "schema_column_missing"
     assert "migration on gw-b" in finding.remedy
@@ -88,7 +90,7 @@ def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGate
     assert codes(b) == ["before"]
     migrate(migrations, b)
     gateways.settle(a, b)
-    assert compared(gateways) == []
+    assert compare_schemas(gateways) == []
     assert codes(b) == ["before", "stopped"]
     assert b.execute("SELECT colour FROM voucher WHERE id = 2") == [("red",)]
 
@@ -128,7 +130,7 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
     wait_for(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
 
 
-def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
+def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
     """Both gateways have made a table anew, and the passive one follows it again; it is not published again yet."""
     a = gateways.a
     b = gateways.b
@@ -143,11 +145,9 @@ def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
     a.execute("INSERT INTO room VALUES ('north', 2)")
 
 
-def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
-    gateways: TwoGateways, tmp_path: Path
-) -> None:
+def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways, tmp_path: Path) -> None:
     """Commits had waited for both gateways, and the row was never sent: a subscription knows tables by their names."""
-    made_anew(gateways, tmp_path)
+    recreate_table(gateways, tmp_path)
     a = gateways.a
     b = gateways.b
     subscriptions.publish(a.connection, SCOPE)
@@ -160,8 +160,10 @@ def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
     assert checks.resync_recreated(b.connection, a.connection) == []
 
 
-def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways, tmp_path: Path) -> None:
-    made_anew(gateways, tmp_path)
+def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
+    recreate_table(gateways, tmp_path)
     a = gateways.a
     b = gateways.b
     fork = gateways.promote(b, a)
@@ -171,16 +173,16 @@ def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways
     assert a.execute("SELECT number FROM room") == b.execute("SELECT number FROM room") == [(1,)]
 
 
-def test_a_column_that_is_dropped_on_the_active_first(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_column_dropped_on_the_active_gateway_first_is_not_blocking(gateways: TwoGateways, tmp_path: Path) -> None:
     a = gateways.a
     b = gateways.b
     migrations = Migrations(tmp_path, 'op.drop_column("voucher", "minutes")')
     migrate(migrations, a)
-    assert not any(finding.blocking for finding in compared(gateways))
+    assert not any(finding.blocking for finding in compare_schemas(gateways))
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'between')")
     gateways.settle(a, b)
     migrate(migrations, b)
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'after')")
     gateways.settle(a, b)
-    assert compared(gateways) == []
+    assert compare_schemas(gateways) == []
     assert codes(b) == ["between", "after"]

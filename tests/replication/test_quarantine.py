@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,9 +20,11 @@ from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
+from flask_hsmx_cluster.replication.quarantine.api import Change
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, describe, mark
+from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, mark_rows
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
+from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetValue
 from flask_hsmx_cluster.replication.scope import Scope
 from flask_hsmx_cluster.replication.subscriptions import slot_of
 
@@ -38,20 +41,25 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
     two.close()
 
 
-def rejoined(two: TwoGateways, lost: str, written: str = "") -> list[QuarantinedRow]:
+def quarantine_writes(two: TwoGateways, lost: str, written: str = "") -> list[QuarantinedRow]:
     two.rejoin(two.a, two.b, part(two, lost, written))
     return list(two.a.quarantine())
 
 
-def again(two: TwoGateways, row: QuarantinedRow, **consent: Any) -> None:
+def reapply(two: TwoGateways, row: QuarantinedRow, **consent: Any) -> None:
     Quarantine(two).apply(row.id, **consent)
 
 
-def conflict(two: TwoGateways, row: QuarantinedRow) -> DataConflict:
+def expect_conflict(two: TwoGateways, row: QuarantinedRow) -> DataConflict:
     with pytest.raises(DataConflict) as caught:
-        again(two, row)
+        reapply(two, row)
     assert two.a.execute("SELECT state FROM hsmx_cluster.quarantine WHERE id = %s", row.id) == [("kept",)]
     return caught.value
+
+
+def get_change(two: TwoGateways, row_id: int, names: dict[str, str], scope: Scope) -> Change:
+    view = QuarantineView(lambda: two.a.connection, lambda: SimpleNamespace(scope=scope))
+    return view.get_change(WorkerGetChange(row_id=row_id, names=names))
 
 
 def slots(two: TwoGateways, fork: Fork) -> list[Slot]:
@@ -61,7 +69,7 @@ def slots(two: TwoGateways, fork: Fork) -> list[Slot]:
 # Keeping
 
 
-def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) -> None:
+def test_transactions_after_the_fork_are_quarantined_once(two: TwoGateways) -> None:
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
     source = Source(two.a.id, fork.term)
     # The slot begins before the fork: nothing confirmed is kept through a crash.
@@ -79,13 +87,13 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
 
 def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) -> None:
     lost = "INSERT INTO voucher VALUES (101, 'KX7-22Q', 60); DELETE FROM voucher WHERE id = 101"
-    kept = rejoined(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
-    rows = quarantine_view.page(two.a.connection, Filter(), {}, two.scope)["rows"]
+    kept = quarantine_writes(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
+    rows = quarantine_view.read_page(two.a.connection, Filter(), {}, two.scope)["rows"]
     assert [(row["operation"], row["label"]) for row in rows] == [("insert", "KX7-22Q"), ("delete", "KX7-22Q")]
     assert rows[0]["text"].startswith("voucher KX7-22Q created ")
-    assert conflict(two, kept[0]).message == "voucher KX7-22Q exists on the active gateway with other values."
+    assert expect_conflict(two, kept[0]).message == "voucher KX7-22Q exists on the active gateway with other values."
     declared = Scope(tuple(replace(table, label=("minutes", "id")) for table in two.scope.tables))
-    assert quarantine_view.single(two.a.connection, kept[0].id, {}, declared)["label"] == "60, 101"
+    assert get_change(two, kept[0].id, {}, declared)["label"] == "60, 101"
 
 
 @pytest.mark.parametrize(
@@ -100,14 +108,16 @@ def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) 
         ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
     ],
 )
-def test_default_label(pair: Pair, columns: str, values: Values, expected: str) -> None:
+def test_default_label_comes_from_name_like_or_unique_columns(
+    pair: Pair, columns: str, values: Values, expected: str
+) -> None:
     with connect(pair.a.dsn) as connection:
         connection.execute(f"CREATE TABLE public.things ({columns})".encode())
         (table,) = catalog.describe(connection, [catalog.Wanted("public", "things")]).values()
-    assert label.choose((), table, {"id": "1"}, [values]) == expected
+    assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
-def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGateways) -> None:
+def test_fork_inside_a_transaction_is_refused(two: TwoGateways) -> None:
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
     quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
@@ -118,7 +128,9 @@ def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGate
     assert two.a.quarantine() == ()
 
 
-def test_a_big_transaction_and_big_rows_are_kept_whole(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_transaction_and_large_rows_are_quarantined_completely(
+    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quarantine_store, "WRITE_ROWS", 100)
     monkeypatch.setattr(quarantine_store, "WRITE_BYTES", 1_500_000)
     fork = part(
@@ -136,7 +148,7 @@ def test_a_big_transaction_and_big_rows_are_kept_whole(two: TwoGateways, monkeyp
     )
 
 
-def test_reading_the_second_slot_does_not_wait_for_what_the_first_one_made_it_write(
+def test_second_slot_is_read_without_waiting_for_unflushed_wal(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log on the disk may end amid a record of our own, which then comes whole only with our own commit."""
@@ -156,7 +168,7 @@ def test_reading_the_second_slot_does_not_wait_for_what_the_first_one_made_it_wr
     assert kept.rows == 1
 
 
-def test_a_slot_that_is_gone_is_said(two: TwoGateways) -> None:
+def test_missing_slot_is_reported(two: TwoGateways) -> None:
     with pytest.raises(DatabaseFailure, match="does not exist"):
         quarantine_store.keep(two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")])
 
@@ -164,7 +176,7 @@ def test_a_slot_that_is_gone_is_said(two: TwoGateways) -> None:
 # Showing
 
 
-def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two hundred rows of 1 MB were once held in memory to show one of them."""
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, "
@@ -173,8 +185,10 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, m
         "FROM generate_series(1, 60) n"
     )
     read: list[int] = []
-    row_json = quarantine_view.row_json
-    monkeypatch.setattr(quarantine_view, "row_json", lambda row, *rest: (read.append(row.id), row_json(row, *rest))[1])
+    to_change = quarantine_view.to_change
+    monkeypatch.setattr(
+        quarantine_view, "to_change", lambda row, *rest: (read.append(row.id), to_change(row, *rest))[1]
+    )
     fetched = []
 
     class Noted(QuarantinedRow):
@@ -183,32 +197,32 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, m
             super().__init__(*values, **labelled)  # type: ignore[arg-type]
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
-    page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
+    page = quarantine_view.read_page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
     assert len(page["rows"]) == 1
     assert page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
     seen = 1
     after = page["after"]
     while after is not None:
-        page = quarantine_view.page(
+        page = quarantine_view.read_page(
             two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
         seen = seen + len(page["rows"])
         after = page["after"]
     assert seen == 60
-    assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
+    assert quarantine_view.read_page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
 
-def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
-    kept = rejoined(two, LOST)
+def test_changes_are_described_paged_and_filtered(two: TwoGateways) -> None:
+    kept = quarantine_writes(two, LOST)
     at = kept[0].committed_at.astimezone(UTC)
     names = {two.a.id: "gw-a"}
-    assert describe(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
-    assert describe(kept[1], names, UTC).startswith("voucher 1 changed ")
-    assert describe(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
+    assert quarantine_view.describe_in_english(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
+    assert quarantine_view.describe_in_english(kept[1], names, UTC).startswith("voucher 1 changed ")
+    assert quarantine_view.describe_in_english(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
-    first = quarantine_view.page(own, Filter(state="", limit=5), {}, two.scope)
-    second = quarantine_view.page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
+    first = quarantine_view.read_page(own, Filter(state="", limit=5), {}, two.scope)
+    second = quarantine_view.read_page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
@@ -219,27 +233,27 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
         Filter(state="", table="'; DROP"): 0,
     }
     for only, number in count.items():
-        assert quarantine_store.count(own, only) == number, only
-    assert mark(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
-    assert mark(two.a.connection, [kept[0].id], "kept", "discarded") == 0
-    assert quarantine_store.count(own, Filter(state="discarded")) == 2
+        assert quarantine_store.count_rows(own, only) == number, only
+    assert mark_rows(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
+    assert mark_rows(two.a.connection, [kept[0].id], "kept", "discarded") == 0
+    assert quarantine_store.count_rows(own, Filter(state="discarded")) == 2
 
 
-def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
+def test_page_size_is_bounded_for_any_values(two: TwoGateways) -> None:
     many = "SELECT n, n, 1, false, repeat(chr(233), 200000) FROM generate_series(201, 260) n"
-    rejoined(two, f"INSERT INTO voucher {many}")
+    quarantine_writes(two, f"INSERT INTO voucher {many}")
     own = two.a.connection
     ids = []
     after = 0
     while True:
-        page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
+        page = quarantine_view.read_page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
         assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.DETAIL_VALUE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
-    brief = quarantine_view.page(own, Filter(state="kept", limit=50), {}, two.scope)
+    brief = quarantine_view.read_page(own, Filter(state="kept", limit=50), {}, two.scope)
     assert len(brief["rows"]) > 20
     assert all(row["shortened"] for row in brief["rows"])
     assert brief["rows"][0]["new_row"]["photo"].endswith("…")
@@ -247,43 +261,43 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     assert brief["tables"] == [{"table": "public.voucher", "rows": 60}]
     assert brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
-    assert quarantine_view.page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
+    assert quarantine_view.read_page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
 
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
-    (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
-    row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"}, two.scope)
+    (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
+    row = get_change(two, kept.id, {two.a.id: "gw-a"}, two.scope)
     assert row["text"].startswith("voucher lost created ")
     assert row["text"].endswith("on gw-a")
     assert not row["shortened"]
     assert len(row["new_row"]["photo"]) == 50000
     with pytest.raises(RequestRefused, match="no change"):
-        quarantine_view.single(two.a.connection, kept.id + 1000, {}, two.scope)
+        get_change(two, kept.id + 1000, {}, two.scope)
 
 
 def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
-    (update,) = rejoined(
+    (update,) = quarantine_writes(
         two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1"
     )
-    digest = conflict(two, update).seen
+    digest = expect_conflict(two, update).seen
     two.b.execute("UPDATE voucher SET minutes = 6 WHERE id = 1")
     with pytest.raises(DataConflict) as caught:
-        again(two, update, overwrite=True, seen=digest)
+        reapply(two, update, overwrite=True, seen=digest)
     assert caught.value.present is not None
     assert caught.value.present["minutes"] == "6"
-    again(two, update, overwrite=True, seen=caught.value.seen)
+    reapply(two, update, overwrite=True, seen=caught.value.seen)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
 # Again on the active gateway
 
 
-def test_everything_again_in_order_gives_what_was_lost(two: TwoGateways) -> None:
-    kept = rejoined(two, LOST)
+def test_reapplying_all_changes_in_order_restores_the_lost_rows(two: TwoGateways) -> None:
+    kept = quarantine_writes(two, LOST)
     for row in {row.end_lsn: row for row in sorted(kept, key=lambda row: row.committed_at)}.values():
-        again(two, row)
+        reapply(two, row)
         with pytest.raises(RequestRefused, match="already been applied"):
-            again(two, row)
+            reapply(two, row)
     voucher = "SELECT id, code, minutes, length(photo) FROM voucher WHERE id IN (1, 3, 4, 101, 104) ORDER BY id"
     assert two.b.execute(voucher) == [(1, "code1", 999, 5000), (101, "lost", 5, None), (104, "code4", 4, 5000)]
     assert two.b.execute("SELECT guest::text FROM room WHERE number = 2") == [(G1,)]
@@ -294,12 +308,12 @@ def test_everything_again_in_order_gives_what_was_lost(two: TwoGateways) -> None
 
 
 def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) -> None:
-    update, delete = rejoined(
+    update, delete = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
         "UPDATE voucher SET minutes = 5 WHERE id IN (1, 8)",
     )[:2]
-    error = conflict(two, update)
+    error = expect_conflict(two, update)
     assert (error.kind, error.wanted and error.wanted["minutes"], error.present and error.present["minutes"]) == (
         "changed",
         "999",
@@ -307,16 +321,16 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
     )
     assert error.as_dict()["kind"] == "changed"
     assert error.remedy
-    assert conflict(two, delete).kind == "changed"
-    again(two, update, overwrite=True)
-    again(two, delete, overwrite=True)
+    assert expect_conflict(two, delete).kind == "changed"
+    reapply(two, update, overwrite=True)
+    reapply(two, delete, overwrite=True)
     assert two.b.execute("SELECT id, minutes, length(photo) FROM voucher WHERE id IN (1, 8)") == [(1, 999, 5000)]
     with pytest.raises(RequestRefused, match="cannot be applied again"):
-        again(two, two.a.quarantine()[2])
+        reapply(two, two.a.quarantine()[2])
 
 
 def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways) -> None:
-    first, second, gone = rejoined(
+    first, second, gone = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
         "UPDATE voucher SET minutes = 9 WHERE id = 7",
@@ -324,17 +338,17 @@ def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways)
     assert first.old_row
     assert (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
     two.b.execute("UPDATE voucher SET photo = 'new' WHERE id = 1; DELETE FROM stay; DELETE FROM voucher WHERE id = 7")
-    assert conflict(two, first).kind == "changed"
-    assert conflict(two, gone).kind == "gone"
+    assert expect_conflict(two, first).kind == "changed"
+    assert expect_conflict(two, gone).kind == "gone"
     two.b.execute("UPDATE voucher SET photo = repeat('p', 5000) WHERE id = 1")
-    assert conflict(two, second).kind == "order"
-    again(two, first)
-    again(two, second)
+    assert expect_conflict(two, second).kind == "order"
+    reapply(two, first)
+    reapply(two, second)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
 def test_constraints_are_conflicts(two: TwoGateways) -> None:
-    kept = rejoined(
+    kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'taken');\nINSERT INTO voucher VALUES (102, 'mine');\n"
         f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nINSERT INTO stay (guest) VALUES ('{G3}');\n"
@@ -343,27 +357,29 @@ def test_constraints_are_conflicts(two: TwoGateways) -> None:
         "INSERT INTO voucher VALUES (201, 'taken'), (102, 'theirs')",
     )
     unique, exists, guest, stay, _, _, delete = kept
-    error = conflict(two, unique)
+    error = expect_conflict(two, unique)
     assert (error.kind, error.present and error.present["id"]) == ("unique", "201")
-    error = conflict(two, exists)
+    error = expect_conflict(two, exists)
     assert (error.kind, error.present and error.present["code"]) == ("exists", "theirs")
-    assert "guest" in conflict(two, stay).message
-    assert conflict(two, stay).kind == conflict(two, delete).kind == "reference"
-    again(two, guest)
-    again(two, stay)
-    again(two, exists, overwrite=True)
+    assert "guest" in expect_conflict(two, stay).message
+    assert expect_conflict(two, stay).kind == expect_conflict(two, delete).kind == "reference"
+    reapply(two, guest)
+    reapply(two, stay)
+    reapply(two, exists, overwrite=True)
     assert two.b.execute("SELECT code FROM voucher WHERE id = 102") == [("mine",)]
 
 
-def test_a_table_that_has_changed_or_is_not_shared(two: TwoGateways) -> None:
-    insert, other = rejoined(two, "INSERT INTO voucher VALUES (101, 'x', 40000);\nINSERT INTO log VALUES (900, 'x')")
+def test_change_to_an_altered_or_unshared_table_is_not_reapplied(two: TwoGateways) -> None:
+    insert, other = quarantine_writes(
+        two, "INSERT INTO voucher VALUES (101, 'x', 40000);\nINSERT INTO log VALUES (900, 'x')"
+    )
     two.b.execute("ALTER TABLE voucher ALTER minutes TYPE smallint")
-    assert conflict(two, insert).kind == "rule"
+    assert expect_conflict(two, insert).kind == "rule"
     two.b.execute("ALTER TABLE voucher DROP minutes")
-    assert conflict(two, insert).kind == "schema"
+    assert expect_conflict(two, insert).kind == "schema"
     two.a.execute("UPDATE hsmx_cluster.quarantine SET table_name = 'licence' WHERE id = %s", other.id)
     with pytest.raises(RequestRefused, match="not shared"):
-        again(two, other)
+        reapply(two, other)
 
 
 # Rows of 1 MB
@@ -373,20 +389,20 @@ def test_a_table_that_has_changed_or_is_not_shared(two: TwoGateways) -> None:
 BIG = "(SELECT string_agg(encode(sha256(n::text::bytea), 'hex'), '') FROM generate_series(1, 32768) n)"
 
 
-def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shortened(two: TwoGateways) -> None:
+def test_huge_row_is_reapplied_in_full_and_displayed_shortened(two: TwoGateways) -> None:
     """It did not fit into one message between the agents, and a page of such rows was carried whole to be cut."""
-    kept = rejoined(
+    kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
         f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
         f"UPDATE voucher SET photo = {BIG} WHERE id = 1",
     )
-    change = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
+    change = get_change(two, kept[0].id, {}, two.scope)
     assert change["shortened"]
     assert len(json.dumps(change)) < quarantine_view.DETAIL_VALUE_BYTES + 2_000
     assert change["new_row"]["photo"].endswith("…")
     assert change["new_row"]["code"] == "large"
-    page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
+    page = quarantine_view.read_page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
     assert len(page["rows"]) == 3
     assert len(json.dumps(page)) < 3 * quarantine_view.LIST_VALUE_BYTES + 5_000
     (longest,) = two.a.execute(
@@ -396,24 +412,28 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
     view: Any = QuarantineView(lambda: two.a.connection, lambda: None)  # type: ignore[arg-type, return-value]
     pieces = [""]
     while len("".join(pieces)) < longest:
-        pieces.append(view.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])
+        pieces.append(
+            view.get_value(
+                WorkerGetValue(row_id=kept[1].id, which="new_row", column="photo", offset=len("".join(pieces)))
+            )["text"]
+        )
     assert kept[1].new_row
     assert "".join(pieces) == kept[1].new_row["photo"]
     for which, column in (("old_row", "none"), ("key", "photo")):
         with pytest.raises(RequestRefused, match="no such value"):
-            view.value(kept[1].id, which, column, 0)
+            view.get_value(WorkerGetValue(row_id=kept[1].id, which=which, column=column, offset=0))
     for row in kept:
-        again(two, row)
+        reapply(two, row)
     photos = "SELECT id, length(photo), md5(photo) = md5({big}) FROM voucher WHERE id IN (1, 101) ORDER BY id"
     assert two.b.execute(photos.format(big=BIG)) == [(1, 2 << 20, True), (101, 4 << 20, False)]
 
 
 def test_the_other_gateway_may_read_the_quarantine_and_not_change_it(two: TwoGateways) -> None:
     """The active gateway reads from there what it makes again."""
-    (kept,) = rejoined(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (101, 'lost')")
     access.grant_shared(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
         assert [row.id for row in quarantine_store.stream(peer, Filter(), 10)] == [kept.id]
         with pytest.raises(DatabaseFailure, match="permission denied"):
-            mark(peer, [kept.id], "kept", "discarded")
+            mark_rows(peer, [kept.id], "kept", "discarded")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.quarantine import archived_copies, bulk
+from flask_hsmx_cluster.replication.quarantine.worker_api import Marked, MarkTransactions, WorkerDeleteArchive
 
 from .conftest import Pair
 from .gateways import TwoGateways
@@ -25,42 +25,44 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
     two.close()
 
 
-def lose(two: TwoGateways, lost: str, written: str = "") -> Quarantine:
+def quarantine_writes(two: TwoGateways, lost: str, written: str = "") -> Quarantine:
     two.rejoin(two.a, two.b, part(two, lost, written))
     return Quarantine(two)
 
 
-def test_everything_is_made_again_and_what_refers_to_later_rows_in_a_further_pass(two: TwoGateways) -> None:
-    work = lose(two, LOST)
+def test_bulk_reapply_resolves_forward_references_in_a_second_pass(two: TwoGateways) -> None:
+    quarantine = quarantine_writes(two, LOST)
     two.a.execute(
         "UPDATE hsmx_cluster.quarantine SET end_lsn = 'FF/0' WHERE table_name = 'guest' AND operation = 'insert'"
     )
-    result = work.do("reapply")
+    result = quarantine.do("reapply")
     assert (result["total"], result["done"], result["unfit"], result["reasons"], result["error"]) == (13, 13, 0, [], "")
-    assert work.states() == {"reapplied": 13}
+    assert quarantine.states() == {"reapplied": 13}
     assert two.b.execute("SELECT code FROM voucher WHERE id = 101") == [("lost",)]
     assert two.b.execute("SELECT guest::text FROM room WHERE number = 2") == [(G1,)]
     together(two)
 
 
-def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoGateways) -> None:
-    work = lose(
+def test_bulk_reapply_reports_conflicts_and_overwrites_nothing(two: TwoGateways) -> None:
+    quarantine = quarantine_writes(
         two,
         f"UPDATE voucher SET minutes = 999 WHERE id IN (1, 2);\nINSERT INTO voucher VALUES (101, 'taken');\n"
         f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nTRUNCATE log;\nINSERT INTO voucher VALUES (102, 'fits')",
         "UPDATE voucher SET minutes = 5 WHERE id = 1;\nINSERT INTO voucher VALUES (201, 'taken')",
     )
-    result = work.do("reapply")
+    result = quarantine.do("reapply")
     assert (result["done"], result["unfit"], result["stopped"]) == (2, 4, False)
     assert {reason["kind"]: reason["rows"] for reason in result["reasons"]} == {"changed": 2, "unique": 1, "refused": 1}
-    assert any("voucher code1 was also changed on the active gateway" in reason["example"] for reason in result["reasons"])
-    assert work.states() == {"kept": 4, "reapplied": 2}
+    assert any(
+        "voucher code1 was also changed on the active gateway" in reason["example"] for reason in result["reasons"]
+    )
+    assert quarantine.states() == {"kept": 4, "reapplied": 2}
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (2,)]
 
 
-def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two: TwoGateways) -> None:
-    work = lose(two, LOST)
-    page = work.own.page({})
+def test_bulk_action_takes_one_table_or_resync_and_no_newer_change(two: TwoGateways) -> None:
+    quarantine = quarantine_writes(two, LOST)
+    page = quarantine.list_changes()
     assert [(batch["batch"], batch["rows"]) for batch in page["batches"]] == [(page["rows"][0]["batch"], 13)]
     newest = page["newest"]
     two.a.execute(
@@ -69,61 +71,61 @@ def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two
         "'public', 'voucher', 'delete', '{\"id\": \"7\"}'",
         two.a.id,
     )
-    assert work.do("discard", table="public.voucher", upto=newest)["done"] == 4
-    assert work.do("discard", batch=page["batches"][0]["batch"])["done"] == 9
-    assert work.states() == {"discarded": 13, "kept": 1}
-    assert work.do("restore", table="public.room")["done"] == 3
-    assert work.do("discard", ids=[page["rows"][0]["id"], newest + 1])["done"] == 1
-    assert work.states() == {"discarded": 11, "kept": 3}
+    assert quarantine.do("discard", table="public.voucher", upto=newest)["done"] == 4
+    assert quarantine.do("discard", batch=page["batches"][0]["batch"])["done"] == 9
+    assert quarantine.states() == {"discarded": 13, "kept": 1}
+    assert quarantine.do("restore", table="public.room")["done"] == 3
+    assert quarantine.do("discard", ids=[page["rows"][0]["id"], newest + 1])["done"] == 1
+    assert quarantine.states() == {"discarded": 11, "kept": 3}
     with pytest.raises(RequestRefused, match="no such change"):
-        work.job.begin("restore", replace(ALL, table="public.none"))
+        quarantine.job.begin("restore", replace(ALL, table="public.none"))
 
 
-def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
+def test_bulk_action_runs_alone_in_batches_and_can_be_stopped(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    work = lose(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    quarantine = quarantine_writes(two, "INSERT INTO voucher VALUES (101, 'lost')")
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
         "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, n, '0/1', now(), "
         "'public', 'log', 'delete', jsonb_build_object('id', n::text) FROM generate_series(1, 9999) n",
         two.a.id,
     )
-    monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
-    monkeypatch.setattr(bulk, "MARK_ROWS", 900)
-    mark = work.own.mark_transactions
+    monkeypatch.setattr(bulk, "RESULT_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(bulk, "MARK_BATCH_ROWS", 900)
+    mark = quarantine.own.mark_transactions
     sizes = []
 
-    def counted(ids: list[int], before: Any, after: Any) -> dict[str, Any]:
-        sizes.append(len(ids))
+    def mark_and_count(request: MarkTransactions) -> Marked:
+        sizes.append(len(request.ids))
         if len(sizes) == 3:
             with pytest.raises(RequestRefused, match="already running"):
-                work.job.begin("discard", ALL)
-            work.job._stopping.set()
-        return mark(ids, before, after)
+                quarantine.job.begin("discard", ALL)
+            quarantine.job._stopping.set()
+        return mark(request)
 
-    work.verbs["mark_transactions"] = counted
-    result = work.do("discard")
+    quarantine.own.mark_transactions = mark_and_count
+    result = quarantine.do("discard")
     assert result["stopped"]
-    assert result["done"] == sum(sizes) == 3 * bulk.MARK_ROWS
+    assert result["done"] == sum(sizes) == 3 * bulk.MARK_BATCH_ROWS
     assert result["total"] == 10_000
-    work.verbs["mark_transactions"] = mark
-    assert work.do("discard")["done"] == 10_000 - 3 * bulk.MARK_ROWS
-    assert work.states() == {"discarded": 10_000}
+    quarantine.own.mark_transactions = mark
+    assert quarantine.do("discard")["done"] == 10_000 - 3 * bulk.MARK_BATCH_ROWS
+    assert quarantine.states() == {"discarded": 10_000}
 
 
-# Aside
+# Archives
 
 
-def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: TwoGateways) -> None:
-    work = lose(two, "")
+def test_archive_is_listed_with_its_size_and_deleted_as_a_whole(two: TwoGateways) -> None:
+    quarantine = quarantine_writes(two, "")
     own = two.a.connection
-    assert work.own.aside()["sets"] == []
+    assert quarantine.own.list_archives()["sets"] == []
     with own.transaction():
         for name in ("voucher", "guest"):
             archived_copies.keep(own, [("public", name)])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
-    archives = work.own.aside()
+    archives = quarantine.own.list_archives()
     first, former = archives["sets"]
     assert archives["database"] == two.a.server.database
     assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
@@ -136,15 +138,15 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     assert (former["name"], former["current"], former["tables"]) == ("hsmx_cluster_aside_20300506070809", False, 0)
     for name in ("public", "hsmx_cluster", "hsmx_cluster_aside_of_mine", "hsmx_cluster_aside'; --", ""):
         with pytest.raises(RequestRefused, match="no archived data with that name"):
-            work.own.drop_aside(name)
-    assert work.own.drop_aside(former["name"])["tables"] == 0
+            quarantine.send(WorkerDeleteArchive(name=name))
+    assert quarantine.send(WorkerDeleteArchive(name=former["name"]))["tables"] == 0
     two.a.execute('CREATE VIEW public.made_of_it AS SELECT * FROM hsmx_cluster_aside."public.guest"')
     with pytest.raises(DatabaseFailure, match="other objects depend"):
-        work.own.drop_aside(archived_copies.ASIDE)
+        quarantine.send(WorkerDeleteArchive(name=archived_copies.ASIDE))
     two.a.execute("DROP VIEW public.made_of_it; UPDATE hsmx_cluster.node SET copying = true")
     with pytest.raises(RequestRefused, match="during the initial copy"):
-        work.own.drop_aside(archived_copies.ASIDE)
+        quarantine.send(WorkerDeleteArchive(name=archived_copies.ASIDE))
     two.a.execute("UPDATE hsmx_cluster.node SET copying = false")
-    assert work.own.drop_aside(archived_copies.ASIDE)["rows"] == 52
-    assert work.own.aside()["sets"] == []
+    assert quarantine.send(WorkerDeleteArchive(name=archived_copies.ASIDE))["rows"] == 52
+    assert quarantine.own.list_archives()["sets"] == []
     assert two.a.execute("SELECT count(*) FROM voucher") == [(50,)]

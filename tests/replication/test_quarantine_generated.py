@@ -103,7 +103,7 @@ def contents(connection: Connection) -> dict[str, list[Any]]:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(1, SEEDS))])
-def test_what_is_reported_as_applied_equals_one_database_that_ran_it(pair: Pair, seed: int) -> None:
+def test_reapplied_transactions_match_a_reference_database(pair: Pair, seed: int) -> None:
     random = Random(seed)
     with pair.b.connect() as admin:
         admin.execute("CREATE DATABASE reference")

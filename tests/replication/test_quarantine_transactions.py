@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.quarantine import bulk, source
+from flask_hsmx_cluster.replication.quarantine import bulk, source, worker_api
 from flask_hsmx_cluster.replication.quarantine.filter import RETENTION_DAYS
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
@@ -87,14 +87,14 @@ def split(pair: Pair) -> Iterator[Split]:
         yield run
 
 
-def conflict(quarantine: Quarantine, row_id: int, **consent: object) -> DataConflict:
+def expect_conflict(quarantine: Quarantine, row_id: int, **consent: object) -> DataConflict:
     with pytest.raises(DataConflict) as caught:
         quarantine.apply(row_id, **consent)
     return caught.value
 
 
 @pytest.mark.parametrize("chunk_rows", [1000, pytest.param(1, marks=pytest.mark.thorough)])
-def test_triggers_rules_cascades_cycles_and_swaps_give_what_was_lost(
+def test_reapply_restores_rows_despite_triggers_rules_cascades_cycles_and_swaps(
     split: Split, chunk_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "CHUNK_ROWS", chunk_rows)
@@ -124,7 +124,7 @@ def test_triggers_rules_cascades_cycles_and_swaps_give_what_was_lost(
     assert contents(two, "a") == wanted
 
 
-def test_what_cannot_be_known_is_a_conflict_and_changes_nothing(split: Split) -> None:
+def test_unverifiable_change_is_a_conflict_and_changes_nothing(split: Split) -> None:
     lost = [
         f"INSERT INTO charge VALUES (1, 10); {TOP_UP}",
         TOP_UP,
@@ -148,7 +148,7 @@ def test_what_cannot_be_known_is_a_conflict_and_changes_nothing(split: Split) ->
     assert (state["done"], contents(two, "b")) == (0, before)
 
     sale = next(row.id for row in two.a.quarantine() if row.key == {"code": "A"})
-    rejected = conflict(quarantine, sale, overwrite=True)
+    rejected = expect_conflict(quarantine, sale, overwrite=True)
     assert rejected.message.endswith(f"too many, says {OWNER}")
     quarantine.apply(sale, overwrite=True, seen=rejected.seen)
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 3") == [(3,)]
@@ -157,13 +157,13 @@ def test_what_cannot_be_known_is_a_conflict_and_changes_nothing(split: Split) ->
 @pytest.mark.thorough
 def test_each_row_of_a_transaction_is_shown_before_it_is_overwritten(split: Split) -> None:
     two, quarantine = split(["UPDATE room SET cents = 7 WHERE id < 3"], ["UPDATE room SET cents = id WHERE id < 3"])
-    first = conflict(quarantine, 1)
-    second = conflict(quarantine, 1, overwrite=True, seen=first.seen)
+    first = expect_conflict(quarantine, 1)
+    second = expect_conflict(quarantine, 1, overwrite=True, seen=first.seen)
     assert [error.present["cents"] for error in (first, second)] == ["1", "2"]
     two.app(two.b, TOP_UP)
-    first = conflict(quarantine, 1, overwrite=True, seen=second.seen)
+    first = expect_conflict(quarantine, 1, overwrite=True, seen=second.seen)
     assert first.present["cents"] == "11"
-    second = conflict(quarantine, 1, overwrite=True, seen=first.seen)
+    second = expect_conflict(quarantine, 1, overwrite=True, seen=first.seen)
     assert two.b.execute("SELECT cents FROM room WHERE id < 3 ORDER BY id") == [(11,), (2,)]
     quarantine.apply(1, overwrite=True, seen=second.seen)
     assert two.b.execute("SELECT cents FROM room WHERE id < 3") == [(7,), (7,)]
@@ -173,17 +173,17 @@ def test_a_lost_reply_applies_nothing_twice_and_an_ended_lease_is_no_conflict(sp
     two, quarantine = split(["INSERT INTO charge VALUES (1, 1), (1, 1)", "INSERT INTO charge VALUES (2, 2)"], [])
     first, second, third = (row.id for row in two.a.quarantine())
     for row_id in (first, first, second):  # as a gateway on 0.2.0 asks
-        assert quarantine.active.make_some([row_id], there=True) == {"made": [row_id], "unfit": []}
-        quarantine.active.release()
+        assert quarantine.reapply_changes([row_id], wait_s=None) == {"made": [row_id], "unfit": []}
+        quarantine.end_reapply()
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 1") == [(2,)]
-    assert quarantine.active.unmarked(there=True) == {"ids": [first, second]}
+    assert quarantine.send(worker_api.WorkerListUnmarked(there=True)) == {"ids": [first, second]}
     two.b.execute("SELECT setval('hsmx_cluster.lease_until_cs', 1)")
     with pytest.raises(DatabaseFailure, match="not the active one"):
-        quarantine.active.make_some([third], there=True)
+        quarantine.reapply_changes([third], wait_s=None)
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 2") == [(0,)]
     two.a.execute("INSERT INTO hsmx_cluster.dirty_key SELECT batch, '', '' FROM hsmx_cluster.quarantine")
     with pytest.raises(RequestRefused, match="has not finished"):
-        quarantine.active.make_some([third], there=True)
+        quarantine.reapply_changes([third], wait_s=None)
 
 
 def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split) -> None:
@@ -192,12 +192,12 @@ def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split
     try:
         assert within(30, lambda: two.b.execute("SHOW synchronous_standby_names") == [("absent",)])
         two.b.execute("CHECKPOINT")  # the checkpointer puts the name into force
-        assert quarantine.active.make(1, there=True, overwrite=False, wait_s=0) == {"made": False}
+        assert quarantine.reapply_unmarked(1, wait_s=0) == {"made": False}
         waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name ~ 'agent'"
         assert within(30, lambda: two.b.execute(waiting))
     finally:
         commit_mode.set_name(two.b.connection, "")
-    assert quarantine.active.make(1, there=True, overwrite=False) == {"made": True}
+    assert quarantine.reapply_unmarked(1) == {"made": True}
 
 
 def test_deleting_earlier_changes_of_a_row_alters_no_later_outcome(
@@ -210,17 +210,19 @@ def test_deleting_earlier_changes_of_a_row_alters_no_later_outcome(
     quarantine.do("discard", ids=[3])
     quarantine.do("delete", ids=[3, 5, 7, 8])
     two.app(two.b, "UPDATE room SET photo = 'other' WHERE id = 3")
-    assert conflict(quarantine, 4).base["cents"] == "30"  # else the discarded top-up would count after all
-    assert conflict(quarantine, 9).kind == "changed"
+    assert expect_conflict(quarantine, 4).base["cents"] == "30"  # else the discarded top-up would count after all
+    assert expect_conflict(quarantine, 9).kind == "changed"
     quarantine.apply(6)
 
-    monkeypatch.setattr(bulk, "MARK_ROWS", 1)
+    monkeypatch.setattr(bulk, "MARK_BATCH_ROWS", 1)
     assert quarantine.do("delete", row=1)["done"] == 2
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("without_slots", "applied"), [("a", 1), ("b", 0), ("ab", 0)])
-def test_a_top_up_on_both_is_a_conflict_after_a_lost_slot(split: Split, without_slots: str, applied: int) -> None:
+def test_balance_raised_on_both_gateways_is_a_conflict_after_a_lost_slot(
+    split: Split, without_slots: str, applied: int
+) -> None:
     def lose_slots(two: Hosted) -> None:
         for name in without_slots:
             subscriptions.drop_all_slots(getattr(two, name).connection)
@@ -241,13 +243,13 @@ def test_a_cycle_that_was_found_by_comparison_is_applied(split: Split) -> None:
 
 def test_changes_are_grouped_discarded_together_deleted_and_expire(split: Split) -> None:
     two, quarantine = split([*[TOP_UP] * 5, "INSERT INTO voucher VALUES ('A', 2)", "UPDATE seat SET id = id + 9"], [])
-    page = quarantine.own.page({}, grouped=True, limit=4)
+    page = quarantine.list_changes(grouped=True, limit=4)
     entries = [(row["table_name"], row["row_changes"], row["transaction_changes"]) for row in page["rows"]]
     assert entries == [("room", 5, 1), ("voucher", 1, 2), ("charge", 1, 2), ("seat", 1, 4)]
-    assert len(quarantine.own.page({}, grouped=True, after=page["after"])["rows"]) == 3
+    assert len(quarantine.list_changes(grouped=True, after=page["after"])["rows"]) == 3
     counter, voucher, _charge, seat = (row["id"] for row in page["rows"])
-    assert quarantine.own.page({}, transaction=voucher)["total"] == 2
-    listed = quarantine.own.page({}, table="voucher")
+    assert quarantine.list_changes(transaction=voucher)["total"] == 2
+    listed = quarantine.list_changes(table="voucher")
     assert (listed["total"], listed["affected"]) == (1, 2)
 
     assert quarantine.do("discard", table="voucher")["done"] == 2
@@ -263,9 +265,9 @@ def test_changes_are_grouped_discarded_together_deleted_and_expire(split: Split)
     schema.install(two.a.connection, two.a.id, two.b.id)
     for days, deleted in ((0, 0), (RETENTION_DAYS - 1, 0), (2, 5)):
         two.a.execute("UPDATE hsmx_cluster.quarantine SET decided_at = decided_at - %s * interval '1 day'", days)
-        assert quarantine.own.expire() == {"deleted": deleted, "more": False}
+        assert quarantine.own.expire_changes() == {"deleted": deleted, "more": False}
     assert quarantine.states() == {"kept": 4}
 
     two.a.execute("ALTER TABLE hsmx_cluster.quarantine DROP decided_at; DROP INDEX hsmx_cluster.quarantine_transaction")
-    assert quarantine.active.make(seat, there=True, overwrite=False) == {"made": True}
+    assert quarantine.reapply_unmarked(seat) == {"made": True}
     assert two.b.execute("SELECT min(id) FROM seat") == [(10,)]

@@ -10,7 +10,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.replication.quarantine import text as words
+from flask_hsmx_cluster.replication.quarantine import text
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, data_status, put_aside
@@ -20,22 +20,22 @@ FORMER = "_20290102030405"
 
 
 @pytest.fixture
-def kept(formed: FakeAgent) -> FakeAgent:
+def with_archives(formed: FakeAgent) -> FakeAgent:
     """The other gateway has put something aside, twice."""
     formed.data = data_status()
     formed.aside[PEER_ID] = [put_aside(), put_aside(FORMER, kept_at="", tables=60)]
     return formed
 
 
-def shown(client: Any, path: str, code: int = 200) -> str:
+def get_page(client: Any, path: str, code: int = 200) -> str:
     answer = client.get(path)
     assert answer.status_code == code
     return unescape(answer.text)
 
 
-def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, kept: FakeAgent) -> None:
-    assert "There is no archived data on gateway-a." in shown(client, PAGE)
-    page = shown(client, f"{PAGE}?node={PEER_ID}")
+def test_archive_page_shows_date_size_and_commands(client: Any, with_archives: FakeAgent) -> None:
+    assert "There is no archived data on gateway-a." in get_page(client, PAGE)
+    page = get_page(client, f"{PAGE}?node={PEER_ID}")
     assert "Archived on 6 May 2030" in page
     assert "2 tables, about 52 rows, 24 kB" in page
     assert "current cluster" in page
@@ -43,52 +43,52 @@ def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, 
     assert "and 58 more" in page
     assert """sudo -u postgres psql 'hsmx' -c 'TABLE "hsmx_cluster_aside"."public.voucher"'""" in page
     assert "pg_dump --schema='hsmx_cluster_aside_20290102030405' 'hsmx' > aside.sql" in page
-    assert 'href="/network/cluster/aside"' in shown(client, f"{PREFIX}/quarantine?node={PEER_ID}")
+    assert 'href="/network/cluster/aside"' in get_page(client, f"{PREFIX}/quarantine?node={PEER_ID}")
 
 
-def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgent) -> None:
+def test_deleting_an_archive_needs_confirmation(client: Any, with_archives: FakeAgent) -> None:
     name = f"hsmx_cluster_aside{FORMER}"
-    page = shown(client, f"{PAGE}/delete?node={PEER_ID}&name={name}")
+    page = get_page(client, f"{PAGE}/delete?node={PEER_ID}&name={name}")
     assert "cannot be undone" in page
     assert "60 tables" in page
     assert "on gateway-b" in page
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name})
     assert "Tick this" in answer.text
-    assert len(kept.aside[PEER_ID]) == 2
+    assert len(with_archives.aside[PEER_ID]) == 2
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})
     assert answer.status_code == 303
-    assert [archive["name"] for archive in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
-    assert "Deleted: 60 tables" in shown(client, answer.location)
+    assert [archive["name"] for archive in with_archives.aside[PEER_ID]] == ["hsmx_cluster_aside"]
+    assert "Deleted: 60 tables" in get_page(client, answer.location)
     for other in (name, "public", "x" * 5000, ""):
-        assert "no archived data with that name" in shown(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
+        assert "no archived data with that name" in get_page(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
 
 
-def test_a_gateway_that_is_away_and_data_that_is_not_shared(client: Any, kept: FakeAgent) -> None:
-    kept.refusals["aside"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
-    page = shown(client, f"{PAGE}?node={PEER_ID}")
+def test_archive_page_reports_an_unreachable_gateway(client: Any, with_archives: FakeAgent) -> None:
+    with_archives.refusals["aside"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+    page = get_page(client, f"{PAGE}?node={PEER_ID}")
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
 
 
-def test_nothing_is_deleted_without_permission_or_token(make_app: Any, kept: FakeAgent) -> None:
+def test_nothing_is_deleted_without_permission_or_token(make_app: Any, with_archives: FakeAgent) -> None:
     form = {"node": PEER_ID, "name": "hsmx_cluster_aside", "sure": "y"}
     answer = make_app().test_client().post(f"{PAGE}/delete", data=form)
     assert answer.status_code == 409
     assert "Nothing was done" in answer.text
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
-    assert "Delete" not in shown(client, f"{PAGE}?node={PEER_ID}")
+    assert "Delete" not in get_page(client, f"{PAGE}?node={PEER_ID}")
     assert client.get(f"{PAGE}/delete?node={PEER_ID}&name=hsmx_cluster_aside").status_code == 403
     assert client.post(f"{PAGE}/delete", data=form).status_code == 403
-    assert len(kept.aside[PEER_ID]) == 2
+    assert len(with_archives.aside[PEER_ID]) == 2
 
 
-def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kept: FakeAgent) -> None:
+def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives: FakeAgent) -> None:
     name = """x'; rm -rf / #"<b>\u202e"""
-    kept.aside[PEER_ID] = [put_aside(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
+    with_archives.aside[PEER_ID] = [put_aside(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "<b>" not in answer.text
     assert "\u202e" not in answer.text
-    command = words.look_command(name, "hsmx_cluster_aside", name)
+    command = text.format_view_command(name, "hsmx_cluster_aside", name)
     assert shlex.split(command) == [
         "sudo",
         "-u",
@@ -98,10 +98,10 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
         "-c",
         'TABLE "hsmx_cluster_aside"."' + name.replace('"', '""') + '"',
     ]
-    assert shlex.split(words.dump_command(name, name))[3:6] == ["pg_dump", f"--schema={name}", name]
+    assert shlex.split(text.format_dump_command(name, name))[3:6] == ["pg_dump", f"--schema={name}", name]
 
 
-def test_from_the_command_line_and_by_rest(run: Any, client: Any, kept: FakeAgent) -> None:
+def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: Any, with_archives: FakeAgent) -> None:
     assert "There is no archived data." in run("database", "aside").output
     output = run("database", "aside", "--on", "gateway-b").output
     assert "hsmx_cluster_aside: Archived on 6 May 2030" in output
@@ -109,7 +109,7 @@ def test_from_the_command_line_and_by_rest(run: Any, client: Any, kept: FakeAgen
     assert "pg_dump" in output
     order = ("database", "aside", "--on", "gateway-b", "--delete", "hsmx_cluster_aside")
     assert "Delete 2 tables" in run(*order, code=1).stderr
-    assert len(kept.aside[PEER_ID]) == 2
+    assert len(with_archives.aside[PEER_ID]) == 2
     assert "Deleted: 2 tables" in run(*order, "--yes").output
     assert "no archived data with that name" in run(*order, "--yes", code=1).stderr
     path = PREFIX + "/api/data/aside"

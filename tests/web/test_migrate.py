@@ -44,7 +44,7 @@ class Agent:
 @pytest.fixture
 def steps(monkeypatch: pytest.MonkeyPatch) -> Agent:
     agent = Agent()
-    monkeypatch.setattr(cli, "call", agent.call)
+    monkeypatch.setattr(cli, "send", lambda request: agent.call(request.wire_name, **request.to_json()))
     return agent
 
 

@@ -28,72 +28,72 @@ def waiting(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def shown(client: Any, path: str = PAGE, code: int = 200) -> str:
+def get_page(client: Any, path: str = PAGE, code: int = 200) -> str:
     answer = client.get(path)
     assert answer.status_code == code
     return unescape(answer.text)
 
 
-def made(agent: FakeAgent) -> list[dict[str, Any]]:
+def reapply_calls(agent: FakeAgent) -> list[dict[str, Any]]:
     return [arguments for verb, arguments in agent.calls if verb == "reapply"]
 
 
 # ---- looking ----
 
 
-def test_it_opens_where_something_waits_and_names_both_gateways(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client)
+def test_list_opens_on_the_gateway_with_waiting_changes(client: Any, waiting: FakeAgent) -> None:
+    page = get_page(client)
     assert ">gateway-a\n" in page
     assert ">gateway-b\n" in page
     assert "voucher 8841 created" in page
     assert "public.voucher" in page
     assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
-    assert "The quarantine on gateway-a is empty." in shown(client, f"{PAGE}?node={OWN_ID}")
+    assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
 def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
-        page = shown(client, path)
+        page = get_page(client, path)
         assert "voucher KX7-22Q created" in page
         assert "13:02:13 CEST" in page
         assert "Also changed on the other" in page
-    assert "voucher KX7-22Q created" in shown(client, f"{PAGE}/many?action=discard&id=1")
+    assert "voucher KX7-22Q created" in get_page(client, f"{PAGE}/many?action=discard&id=1")
     formed.verb_reapply = lambda **_: {"made": True, "name": "voucher KX7-22Q"}  # type: ignore[method-assign]
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1"})
-    assert "The change to voucher KX7-22Q was applied again." in shown(client, answer.location)
+    assert "The change to voucher KX7-22Q was applied again." in get_page(client, answer.location)
 
 
-def test_the_settings_page_links_to_it_with_the_count(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client, PREFIX + "/")
+def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, waiting: FakeAgent) -> None:
+    page = get_page(client, PREFIX + "/")
     assert f'href="/network/cluster/quarantine?node={PEER_ID}">Quarantine on gateway-b: 3 …</a>' in page
     waiting.quarantine[PEER_ID].clear()
-    assert "Quarantine on" not in shown(client, PREFIX + "/")
+    assert "Quarantine on" not in get_page(client, PREFIX + "/")
 
 
-def test_rows_are_narrowed_down_by_table_and_state(client: Any, waiting: FakeAgent) -> None:
+def test_list_is_filtered_by_table_and_state(client: Any, waiting: FakeAgent) -> None:
     waiting.quarantine[PEER_ID][1]["state"] = "discarded"
-    page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.room")
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.room")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
     assert "this list: 1 change" in page
-    page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     assert "voucher 8842" in page
     assert "voucher 8841" not in page
     assert "Apply again" not in page
-    assert "No changes match" in shown(client, f"{PAGE}?node={PEER_ID}&table=public.none")
+    assert "No changes match" in get_page(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
 def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, formed: FakeAgent) -> None:
     counter = kept_row(1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1)
     formed.keep(OWN_ID, counter, kept_row(208, transaction_changes=2), kept_row(209))
-    page = shown(client)
+    page = get_page(client)
     assert page.index("Discard all") < page.index(">public.counter</a>") < page.index(">public.voucher</a>")
     assert f'?node={OWN_ID}&row=1">counter logins</a> <span class="hsmx-tag">207 changes' in page
     assert 'transaction=208">committed together with 1 other change' in page
-    assert "Committed together with" in shown(client, f"{PAGE}/row?id=208")
-    shown(client, f"{PAGE}?row=1")
+    assert "Committed together with" in get_page(client, f"{PAGE}/row?id=208")
+    get_page(client, f"{PAGE}?row=1")
     first, *_, last = [arguments for verb, arguments in formed.calls if verb == "quarantine"]
     assert (first["grouped"], last["row"], "grouped" in last) == (True, 1, False)
 
@@ -103,37 +103,37 @@ def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, for
 )
 def test_the_filter_survives_an_action(client: Any, waiting: FakeAgent, path: str, form: dict[str, str]) -> None:
     address = f"{PAGE}?node={PEER_ID}&table=public.voucher&state="
-    back = shown(client, address).partition('name="back" value="')[2].partition('"')[0]
+    back = get_page(client, address).partition('name="back" value="')[2].partition('"')[0]
     assert client.post(f"{PAGE}/{path}", data={**form, "node": PEER_ID, "back": back}).location == address
 
 
-def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
+def test_list_is_paginated(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
-    page = shown(client)
+    page = get_page(client)
     requests = []
     for _ in range(5):
         requests += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
         if "Next page" not in page:
             break
         following = page.split('">Next page')[0].rpartition('href="')[2]
-        page = shown(client, following)
+        page = get_page(client, following)
     assert requests == list(range(1, 121))
     assert "First page" in page
 
 
-def test_what_lies_on_a_gateway_that_is_away_is_said_to_be_unknown(client: Any, waiting: FakeAgent) -> None:
+def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, waiting: FakeAgent) -> None:
     waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
-    page = shown(client)
+    page = get_page(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
     assert ">gateway-a\n" in page
 
 
-def test_without_shared_data_there_is_a_sentence(client: Any, formed: FakeAgent) -> None:
+def test_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:
     formed.refusals["quarantine"] = RequestRefused("This gateway's database is not shared.", "Make it ready.")
-    assert "database is not shared" in shown(client)
+    assert "database is not shared" in get_page(client)
 
 
-def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
+def test_change_page_shows_the_values(client: Any, formed: FakeAgent) -> None:
     formed.keep(
         OWN_ID,
         kept_row(
@@ -144,7 +144,7 @@ def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
             shortened=True,
         ),
     )
-    page = shown(client, f"{PAGE}/row?id=1")
+    page = get_page(client, f"{PAGE}/row?id=1")
     assert page.index("minutes") < page.index('<th scope="row">id'), "what differs comes first"
     assert ">30</td>" in page
     assert ">60</td>" in page
@@ -153,8 +153,8 @@ def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
-def test_a_row_that_does_not_exist(client: Any, waiting: FakeAgent, query: str) -> None:
-    assert "There is no" in shown(client, f"{PAGE}/row?{query}", 409)
+def test_unknown_change_is_refused(client: Any, waiting: FakeAgent, query: str) -> None:
+    assert "There is no" in get_page(client, f"{PAGE}/row?{query}", 409)
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", '"><img src=x onerror=alert(1)>', "<b>%(x)s%"])
@@ -171,7 +171,7 @@ def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, tex
         assert text not in answer.text
 
 
-def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
+def test_invalid_queries_cause_no_server_error(client: Any, waiting: FakeAgent) -> None:
     long = "table=" + "x" * 5000
     other = "node=" + "c" * 32
     for query in ("node=%00%27", long, "after=-5", "after=nonsense", "state=%3Cb%3E", other):
@@ -182,11 +182,11 @@ def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
 # ---- making again ----
 
 
-def test_make_again(client: Any, waiting: FakeAgent) -> None:
+def test_reapply_button_applies_the_change(client: Any, waiting: FakeAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 303
     assert waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
-    assert "1 change was applied again." in shown(client, answer.location)
+    assert "1 change was applied again." in get_page(client, answer.location)
 
 
 def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: FakeAgent) -> None:
@@ -202,17 +202,17 @@ def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: 
     assert f'name="seen" value="{"5" * 64}"' in page
 
 
-def test_overwriting_needs_a_tick_of_its_own(client: Any, waiting: FakeAgent) -> None:
+def test_overwriting_needs_its_own_confirmation(client: Any, waiting: FakeAgent) -> None:
     waiting.conflict_of[1] = conflict_of()
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
     answer = client.post(f"{PAGE}/reapply", data=form)
     assert answer.status_code == 409
     assert "Tick this" in answer.text
-    assert not made(waiting)[-1]["overwrite"]
+    assert not reapply_calls(waiting)[-1]["overwrite"]
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID, "sure": "y"}).status_code == 409
-    assert not made(waiting)[-1]["overwrite"], "a tick without having seen the conflict is none"
+    assert not reapply_calls(waiting)[-1]["overwrite"], "a tick without having seen the conflict is none"
     assert client.post(f"{PAGE}/reapply", data={**form, "sure": "y"}).status_code == 303
-    assert made(waiting)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
+    assert reapply_calls(waiting)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
 
 
 def test_a_row_that_changed_after_it_was_shown_is_shown_again(client: Any, waiting: FakeAgent) -> None:
@@ -225,7 +225,9 @@ def test_a_row_that_changed_after_it_was_shown_is_shown_again(client: Any, waiti
 
 
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
-def test_what_overwriting_cannot_mend_is_not_offered(client: Any, waiting: FakeAgent, kind: str) -> None:
+def test_overwriting_is_not_offered_if_it_cannot_resolve_the_conflict(
+    client: Any, waiting: FakeAgent, kind: str
+) -> None:
     waiting.conflict_of[1] = conflict_of(kind)
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 409
@@ -233,7 +235,7 @@ def test_what_overwriting_cannot_mend_is_not_offered(client: Any, waiting: FakeA
     assert "Discard" in answer.text
 
 
-def test_a_conflict_survives_its_way_over_the_socket() -> None:
+def test_conflict_survives_serialization() -> None:
     error = error_from_dict(conflict_of().as_dict())
     assert isinstance(error, DataConflict)
     assert (error.kind, error.seen, error.present and error.present["minutes"]) == ("changed", "5" * 64, "90")
@@ -251,19 +253,20 @@ def test_nothing_changes_without_a_token(make_app: Any, waiting: FakeAgent, path
     assert not {verb for verb, _arguments in waiting.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
 
 
-def test_who_may_only_look_sees_no_button(make_app: Any, waiting: FakeAgent) -> None:
+def test_viewer_sees_no_button(make_app: Any, waiting: FakeAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     for path in (PAGE, f"{PAGE}/row?id=1&node={PEER_ID}", PREFIX + "/verify"):
         page = client.get(path).text.replace('<button class="hsmx-button">Show</button>', "")
-        assert "<button" not in page and "Discard" not in page, path
+        assert "<button" not in page, path
+        assert "Discard" not in page, path
     assert client.get(f"{PAGE}/many?action=discard&id=1").status_code == 403
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1"}).status_code == 403
     assert client.get(f"{PAGE}/export?format=csv&node={PEER_ID}").status_code == 200
 
 
 @pytest.mark.parametrize("label", [{"label": "SECRET"}, {}])
-def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAgent, label: dict[str, str]) -> None:
+def test_viewer_gets_every_value_masked(make_app: Any, formed: FakeAgent, label: dict[str, str]) -> None:
     values = {"id": "SECRET", "hash": "SECRET…"}
     text = "voucher SECRET created 11:02:13 UTC on gateway-a"
     row = kept_row(1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label)
@@ -289,9 +292,9 @@ def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAg
     rest = ["quarantine", "quarantine/1", "quarantine/export", "quarantine/sweep", "verify"]
     others = [*(f"api/data/{name}" for name in rest), "api/data", "api/status", "verify"]
     for path in (*(PAGE + page for page in pages), *(f"{PREFIX}/{path}" for path in others)):
-        assert "SECRET" in shown(administrator, path), path
-        assert "SECRET" not in shown(viewer, path), path
-    assert "SECRET" not in shown(viewer, f"{PREFIX}/api/events")
+        assert "SECRET" in get_page(administrator, path), path
+        assert "SECRET" not in get_page(viewer, path), path
+    assert "SECRET" not in get_page(viewer, f"{PREFIX}/api/events")
     masked = viewer.get(f"{PREFIX}/api/data/quarantine/1").json
     assert masked.keys() >= row.keys()
     assert masked["new_row"] == {"id": "•••", "hash": "•••"}
@@ -300,7 +303,7 @@ def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAg
 HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
-def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed: FakeAgent) -> None:
+def test_direction_controls_and_markup_in_values_are_escaped(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
     formed.conflict_of[1] = DataConflict(
         f"voucher {HOSTILE} was changed.",
@@ -357,22 +360,22 @@ def test_an_export_has_a_guests_text_exactly_and_harmlessly(client: Any, formed:
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_an_export_is_whole_though_a_page_of_it_was_refused_for_a_moment(
+def test_export_retries_a_refused_page(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     """The agent refuses who asks too often, and the other gateway may be away for a second: half a file was given."""
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.text.EXPORT_RETRY_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 700)))
     give = formed.verb_quarantine
     refused = []
 
-    def sometimes(**arguments: Any) -> Any:
+    def fail_intermittently(**arguments: Any) -> Any:
         if arguments["after"] and arguments["after"] not in refused:
             refused.append(arguments["after"])
             raise RequestRefused("Too many requests.", "Wait a second.")
         return give(**arguments)
 
-    monkeypatch.setattr(formed, "verb_quarantine", sometimes)
+    monkeypatch.setattr(formed, "verb_quarantine", fail_intermittently)
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = answer.json if form == "json" else list(csv.DictReader(io.StringIO(answer.text)))
     assert [int(row["id"]) for row in rows] == list(range(1, 700))
@@ -412,7 +415,7 @@ def test_export_as_json_is_one_array(client: Any, waiting: FakeAgent) -> None:
     assert all(request["whole"] for request in requests)
 
 
-def test_what_is_wrong_is_told_before_the_file_begins(client: Any, waiting: FakeAgent) -> None:
+def test_export_errors_are_reported_before_the_file_begins(client: Any, waiting: FakeAgent) -> None:
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
     waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
     answer = client.get(f"{PAGE}/export?format=csv")

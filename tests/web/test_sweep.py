@@ -27,13 +27,13 @@ def waiting(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def shown(client: Any, path: str, code: int = 200) -> str:
+def get_page(client: Any, path: str, code: int = 200) -> str:
     answer = client.get(path)
     assert answer.status_code == code
     return unescape(answer.text)
 
 
-def swept(agent: FakeAgent) -> list[dict[str, Any]]:
+def bulk_calls(agent: FakeAgent) -> list[dict[str, Any]]:
     return [arguments for verb, arguments in agent.calls if verb == "sweep"]
 
 
@@ -44,23 +44,23 @@ def states(agent: FakeAgent) -> list[str]:
 # ---- the page ----
 
 
-def test_it_says_what_it_will_do_first(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
+def test_bulk_action_asks_for_confirmation(client: Any, waiting: FakeAgent) -> None:
+    page = get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
     assert "Discard 2 changes?" in page
     assert "voucher 8841 created" in page
     assert "Written on gateway-b" in page
-    assert not swept(waiting)
+    assert not bulk_calls(waiting)
     answer = client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": ["1", "2"], "upto": "0"})
     assert answer.status_code == 303
     assert states(waiting) == ["discarded", "discarded", "kept"]
-    assert "2 changes were discarded." in shown(client, answer.location)
+    assert "2 changes were discarded." in get_page(client, answer.location)
 
 
-def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
+def test_bulk_action_takes_one_table_or_resync_and_no_newer_change(client: Any, waiting: FakeAgent) -> None:
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
     assert "All pages of this list: 2 changes" in page
     path = page.split('">Discard all')[0].rpartition('href="')[2]
-    page = shown(client, path)
+    page = get_page(client, path)
     assert "Discard 2 changes?" in page
     assert "<dd>public.voucher</dd>" in page
     assert 'name="upto" value="3"' in page
@@ -68,7 +68,7 @@ def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any,
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
     assert states(waiting) == ["discarded", "discarded", "kept", "kept"]
-    page = shown(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
+    page = get_page(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
     assert "Apply 1 change again?" in page
     assert "<dt>Resync:</dt>" in page
     assert f'name="batch" value="{BATCH}"' in page
@@ -76,30 +76,30 @@ def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any,
     assert states(waiting) == ["discarded", "discarded", "reapplied", "kept"]
 
 
-def test_the_list_is_narrowed_down_to_a_rejoin(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
+def test_list_is_filtered_by_resync(client: Any, waiting: FakeAgent) -> None:
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
     assert f'<option value="{BATCH}" selected>' in page
     assert f"batch={BATCH}&format=csv" in page
 
 
-def test_what_was_discarded_can_be_taken_back(client: Any, waiting: FakeAgent) -> None:
+def test_discarded_changes_can_be_restored(client: Any, waiting: FakeAgent) -> None:
     client.post(MANY, data={"action": "discard", "node": PEER_ID, "upto": "3"})
-    page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     assert "Restore all" in page
     assert "Discard all" not in page
     assert page.count('name="id"') == 3
-    assert "Restore …" in shown(client, f"{PAGE}/row?node={PEER_ID}&id=1")
+    assert "Restore …" in get_page(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
     assert states(waiting) == ["discarded", "kept", "discarded"]
 
 
 def test_discarded_changes_are_deleted_after_a_question(client: Any, run: Any, waiting: FakeAgent) -> None:
-    assert "Delete all" not in shown(client, f"{PAGE}?node={PEER_ID}")
+    assert "Delete all" not in get_page(client, f"{PAGE}?node={PEER_ID}")
     waiting.verb_discard([1, 2], PEER_ID)
-    page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    page = shown(client, page.split('">Delete all')[0].rpartition('href="')[2])
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
+    page = get_page(client, page.split('">Delete all')[0].rpartition('href="')[2])
     assert "Delete 2 changes permanently?" in page
     assert 'name="state" value="discarded"' in page
     client.post(MANY, data={"action": "delete", "node": PEER_ID, "state": "discarded", "id": "1"})
@@ -112,8 +112,8 @@ def test_the_question_counts_what_was_committed_with_the_selection(client: Any, 
     listed = waiting.verb_quarantine
     waiting.verb_quarantine = lambda **only: {**listed(**only), "affected": 3}  # type: ignore[method-assign]
     for text in (
-        shown(client, f"{MANY}?action=discard&node={PEER_ID}&id=3"),
-        shown(client, f"{MANY}?action=discard&node={PEER_ID}&table=public.room&all=1"),
+        get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=3"),
+        get_page(client, f"{MANY}?action=discard&node={PEER_ID}&table=public.room&all=1"),
         run("database", "discard", "--table", "public.room", "--on", "gateway-b", code=1).stderr,
     ):
         assert "Discard 3 changes?" in text
@@ -127,33 +127,31 @@ def test_ids_together_with_a_filter_are_refused(run: Any, waiting: FakeAgent, co
     assert states(waiting) == ["kept"] * 3
 
 
-def test_what_did_not_fit_is_listed_with_the_reason(client: Any, waiting: FakeAgent) -> None:
+def test_conflicts_are_listed_with_their_reason(client: Any, waiting: FakeAgent) -> None:
     waiting.conflict_of[2] = conflict_of()
     answer = client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"})
-    page = shown(client, answer.location)
+    page = get_page(client, answer.location)
     assert "2 changes were applied again. 1 change has a conflict and stays in quarantine." in page
     assert "The row was also changed on the active gateway: 1 change" in page
     assert "voucher 8842 created" in page
 
 
-def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stopped(
-    client: Any, waiting: FakeAgent
-) -> None:
+def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, waiting: FakeAgent) -> None:
     waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000, "unfit": 10, "left_s": 90.0}
-    page = shown(client, client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"}).location)
+    page = get_page(client, client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"}).location)
     assert 'value="30010" max="120000"' in page
     assert "30,010 of 120,000" in page
     assert "left" in page
     assert '<noscript><meta http-equiv="refresh"' in page
     assert f'data-live="{MANY}/progress?node={PEER_ID}"' in page
-    assert "data-running" in shown(client, f"{MANY}/progress?node={PEER_ID}")
+    assert "data-running" in get_page(client, f"{MANY}/progress?node={PEER_ID}")
     assert client.post(f"{MANY}/stop", data={"node": PEER_ID}).status_code == 303
-    part = shown(client, f"{MANY}/progress?node={PEER_ID}")
+    part = get_page(client, f"{MANY}/progress?node={PEER_ID}")
     assert "data-running" not in part
     assert "The action was stopped." in part
 
 
-def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
+def test_error_of_a_bulk_action_is_shown(client: Any, waiting: FakeAgent) -> None:
     waiting.swept = {
         **NOT_SWEPT,
         "action": "reapply",
@@ -167,12 +165,12 @@ def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
     assert "for the remaining changes" in answer.text
 
 
-def test_only_a_few_rows_are_named(client: Any, formed: FakeAgent) -> None:
+def test_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 41)))
-    page = shown(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
+    page = get_page(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
     assert "and 35 more" in page
     assert page.count('name="id"') == 40
-    page = shown(client, f"{MANY}?action=discard&all=1")
+    page = get_page(client, f"{MANY}?action=discard&all=1")
     assert "Discard 40 changes?" in page
     assert "and 35 more" in page
     assert page.count('name="id"') == 0
@@ -193,31 +191,31 @@ def test_only_a_few_rows_are_named(client: Any, formed: FakeAgent) -> None:
         {"action": "discard", "upto": "all"},
     ],
 )
-def test_hostile_choices_do_nothing(client: Any, waiting: FakeAgent, data: dict[str, Any]) -> None:
+def test_invalid_selection_starts_nothing(client: Any, waiting: FakeAgent, data: dict[str, Any]) -> None:
     assert client.post(MANY, data={"node": PEER_ID, **data}).status_code == 409
-    assert not swept(waiting)
+    assert not bulk_calls(waiting)
     assert client.get(MANY, query_string={"node": PEER_ID, **data}).status_code == 409
 
 
-def test_who_may_only_look_may_not(make_app: Any, waiting: FakeAgent) -> None:
+def test_viewer_cannot_start_a_bulk_action(make_app: Any, waiting: FakeAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     assert client.get(f"{MANY}?action=discard&all=1&node={PEER_ID}").status_code == 403
     assert client.post(MANY, data={"action": "discard", "upto": "3"}).status_code == 403
     assert client.post(f"{MANY}/stop").status_code == 403
-    assert "Stop" not in shown(client, f"{MANY}/progress?node={PEER_ID}")
+    assert "Stop" not in get_page(client, f"{MANY}/progress?node={PEER_ID}")
 
 
 # ---- REST ----
 
 
-def test_rest(client: Any, waiting: FakeAgent) -> None:
+def test_bulk_action_runs_by_rest(client: Any, waiting: FakeAgent) -> None:
     header = {"X-HSMX-Cluster": "1"}
     path = PREFIX + "/api/data/quarantine"
     assert client.get(f"{path}?node={PEER_ID}&batch={BATCH}").json["total"] == 1
     order = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": 3}
     assert client.post(f"{path}/sweep", json=order).status_code == 403
-    assert not swept(waiting)
+    assert not bulk_calls(waiting)
     assert client.post(f"{path}/sweep", json=order, headers=header).json["done"] == 2
     assert client.get(f"{path}/sweep?node={PEER_ID}").json["action"] == "discard"
     assert client.post(f"{path}/sweep-stop", json={"node": PEER_ID}, headers=header).json["stopped"]
@@ -227,14 +225,15 @@ def test_rest(client: Any, waiting: FakeAgent) -> None:
 # ---- the command line ----
 
 
-def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
-    found = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
-    assert "Discard 2 changes?" in found.stderr and not swept(waiting), "nobody has said yes"
+def test_bulk_action_runs_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
+    result = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
+    assert "Discard 2 changes?" in result.stderr
+    assert not bulk_calls(waiting), "nobody has said yes"
     assert (
         "2 changes were discarded."
         in run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
     )
-    assert swept(waiting)[-1] == {
+    assert bulk_calls(waiting)[-1] == {
         "action": "discard",
         "upto": 3,
         "node": PEER_ID,
@@ -243,28 +242,26 @@ def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
     }
     assert "1 change was restored." in run("database", "restore", "2", "--on", "gateway-b").output
     waiting.conflict_of[2] = conflict_of()
-    found = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
-    assert "1 change was applied again. 1 change has a conflict" in found.output
-    assert "The row was also changed on the active gateway: 1; 2: voucher 8842" in found.output
+    result = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
+    assert "1 change was applied again. 1 change has a conflict" in result.output
+    assert "The row was also changed on the active gateway: 1; 2: voucher 8842" in result.output
     for command in (("reapply",), ("discard",), ("restore",)):
         assert "No change was selected" in run("database", *command, code=1).stderr
     assert "no such change" in run("database", "discard", "--table", "public.none", "--yes", code=1).stderr
     assert "one change at a time" in run("database", "reapply", "1", "2", "--overwrite", code=1).stderr
 
 
-def test_the_command_line_waits_and_shows_how_far_it_is(
-    run: Any, waiting: FakeAgent, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.LOOK_INTERVAL_S", 0.0)
+def test_command_waits_and_prints_the_progress(run: Any, waiting: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
     waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     after = iter([{}, {"under_way": False, "done": 120000}])
     monkeypatch.setattr(waiting, "verb_swept", lambda node: waiting.swept | next(after))
-    found = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
-    assert found.stderr.count("30,000 of 120,000") == 2
-    assert "120,000 changes were discarded." in found.output
+    result = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
+    assert result.stderr.count("30,000 of 120,000") == 2
+    assert "120,000 changes were discarded." in result.output
 
 
-def test_a_gateway_that_is_away(run: Any, client: Any, waiting: FakeAgent) -> None:
+def test_unreachable_gateway_is_reported(run: Any, client: Any, waiting: FakeAgent) -> None:
     waiting.refusals["sweep"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     assert "does not answer" in run("database", "restore", "1", "--on", "gateway-b", code=1).stderr
     assert client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": "1"}).status_code == 502

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.replication.quarantine.text import progress
+from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
 from flask_hsmx_cluster.text import status as words
 
 from .conftest import PREFIX
@@ -17,36 +17,36 @@ from .fake_agent import CODE, FakeAgent, compared, comparing, data_status, peer_
 PAGE = PREFIX + "/verify"
 
 
-def shown(client: Any, path: str = PAGE) -> str:
+def get_page(client: Any, path: str = PAGE) -> str:
     answer = client.get(path)
     assert answer.status_code == 200
     return unescape(answer.text)
 
 
-def test_it_begins_when_it_is_asked_to(client: Any, formed: FakeAgent) -> None:
+def test_comparison_starts_on_request(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
-    assert "has not been compared since" in shown(client)
-    assert "Compare now" in shown(client)
+    assert "has not been compared since" in get_page(client)
+    assert "Compare now" in get_page(client)
     assert client.post(PAGE).status_code == 303
-    page = shown(client)
+    page = get_page(client)
     assert "Starting." in page
     assert "data-running" in page
     assert '<meta http-equiv="refresh" content="3">' in page
 
 
-def test_its_progress_is_what_was_told(client: Any, formed: FakeAgent) -> None:
+def test_comparison_page_shows_the_progress(client: Any, formed: FakeAgent) -> None:
     formed.verified = comparing()
     for path in (PAGE, PAGE + "/progress"):
-        page = shown(client, path)
+        page = get_page(client, path)
         assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows in total. About 2 s left." in page
         assert 'value="280000" max="360100"' in page
         assert "data-running" in page
-    assert "left" not in progress(comparing(left_s=None)).text
+    assert "left" not in describe_comparison_progress(comparing(left_s=None)).text
 
 
-def test_equal(client: Any, formed: FakeAgent) -> None:
+def test_equal_data_is_reported(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared()
-    page = shown(client)
+    page = get_page(client)
     assert "Both gateways have the same data." in page
     assert "in 12 s." in page
     assert "hsmx_cluster" not in page
@@ -56,7 +56,7 @@ def test_equal(client: Any, formed: FakeAgent) -> None:
 
 def test_differences_are_named(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher", "hsmx_cluster.incarnation")
-    page = shown(client)
+    page = get_page(client)
     assert "The data of the two gateways differs." in page
     assert "2 rows differ" in page
     assert "<code>8841</code>" in page
@@ -67,7 +67,7 @@ def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client:
     formed.verified = compared()
     formed.verified["result"]["equal"] = False
     formed.verified["result"]["tables"][0] |= {"equal": False, "problem": "It is locked."}
-    page = shown(client)
+    page = get_page(client)
     assert "Could not tell: no difference was found" in page
     assert "could not tell: It is locked." in page
     assert "/verify/repair" not in page
@@ -75,31 +75,31 @@ def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client:
 
 def test_a_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher")
-    assert "/verify/repair" in shown(client)
+    assert "/verify/repair" in get_page(client)
     assert client.post(PAGE + "/repair").status_code == 303
-    assert "Replacing the rows that differ." in shown(client)
+    assert "Replacing the rows that differ." in get_page(client)
     formed.verified = {**compared(), "repaired": {"tables": ["voucher"], "quarantined": 2}}
-    page = shown(client)
+    page = get_page(client)
     assert "Repaired from the active gateway: voucher. Changes moved to quarantine: 2." in page
     assert "/verify/repair" not in page
 
 
 def test_a_difference_from_before_a_restart_can_be_repaired(client: Any, formed: FakeAgent) -> None:
     formed.verified |= {"differing_tables": ["voucher"]}
-    page = shown(client)
+    page = get_page(client)
     assert "different rows in these tables: voucher." in page
     assert "/verify/repair" in page
 
 
-def test_a_failed_comparison_and_a_gateway_that_is_away(client: Any, formed: FakeAgent) -> None:
+def test_failed_comparison_and_unreachable_gateway_are_reported(client: Any, formed: FakeAgent) -> None:
     formed.verified = {**compared(), "result": None, "error": "The connection is gone."}
-    assert "The last comparison failed: The connection is gone." in shown(client)
+    assert "The last comparison failed: The connection is gone." in get_page(client)
     formed.refusals["verified"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
-    assert "The other gateway does not answer." in shown(client)
-    assert "Compare now" in shown(client)
+    assert "The other gateway does not answer." in get_page(client)
+    assert "Compare now" in get_page(client)
 
 
-def test_hostile_text(client: Any, formed: FakeAgent) -> None:
+def test_table_names_and_keys_are_escaped(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher")
     formed.verified["result"]["tables"][2] |= {"table": "<script>x", "differing": [["<script>y"], []]}
     assert "<script>x" not in client.get(PAGE).text
@@ -110,37 +110,37 @@ def test_hostile_text(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.fixture
-def bereft(formed: FakeAgent) -> FakeAgent:
+def peer_silent(formed: FakeAgent) -> FakeAgent:
     """The other gateway is not heard."""
     formed.peer = {**peer_status(), "role": "unknown"}
     return formed
 
 
-def test_it_is_offered_where_the_other_one_is_not_heard(client: Any, formed: FakeAgent) -> None:
-    assert "/replace" not in shown(client, PREFIX + "/")
+def test_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeAgent) -> None:
+    assert "/replace" not in get_page(client, PREFIX + "/")
     formed.peer = {**peer_status(), "role": "unknown"}
-    assert "Replace gateway-b …" in shown(client, PREFIX + "/")
+    assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
 
 
-def test_it_says_what_it_does_and_wants_a_tick(client: Any, bereft: FakeAgent) -> None:
-    page = shown(client, PREFIX + "/replace")
-    for line in words.replace_plan(bereft.verb_status()):
+def test_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
+    page = get_page(client, PREFIX + "/replace")
+    for line in words.replace_plan(peer_silent.verb_status()):
         assert line in page
     answer = client.post(PREFIX + "/replace")
     assert answer.status_code == 422
     assert "Tick this if the other gateway will not come back." in answer.text
-    assert ("replace", {}) not in bereft.calls
+    assert ("replace", {}) not in peer_silent.calls
 
 
-def test_then_the_code_is_shown(client: Any, bereft: FakeAgent) -> None:
+def test_replacement_shows_the_pairing_code(client: Any, peer_silent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 200
     assert CODE in answer.text
     assert answer.headers["Cache-Control"] == "no-store"
 
 
-def test_while_it_is_heard_it_is_refused(client: Any, formed: FakeAgent) -> None:
-    assert "cannot be replaced now" in shown(client, PREFIX + "/replace")
+def test_replacement_is_refused_while_the_peer_is_alive(client: Any, formed: FakeAgent) -> None:
+    assert "cannot be replaced now" in get_page(client, PREFIX + "/replace")
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 409
     assert "is not dead" in answer.text
@@ -148,4 +148,4 @@ def test_while_it_is_heard_it_is_refused(client: Any, formed: FakeAgent) -> None
 
 def test_without_another_gateway_there_is_nothing_to_replace(client: Any, formed: FakeAgent) -> None:
     formed.form(paired=False)
-    assert "There is no other gateway to replace." in shown(client, PREFIX + "/replace")
+    assert "There is no other gateway to replace." in get_page(client, PREFIX + "/replace")

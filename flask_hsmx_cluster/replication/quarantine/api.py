@@ -10,16 +10,14 @@ from ...core.rpc.schema import Description
 from ...sentence import Sentence
 from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
 from ..api import Comparison
-from .filter import MAX_IDS, BatchId, Filter, Name, Number, State, StateName, ValueField
+from .archive_info import Archive
+from .filter import MAX_IDS, BatchId, Filter, Name, Number, Operation, State, StateName, ValueField, Values
 
 #: Most rows in one reply.
 MAX_ROWS = 200
 QUARANTINE_TOPIC = Topic("quarantine", Sentence("Open quarantine"), view="quarantine", alarms=("quarantine",))
 
 Action = Literal["reapply", "discard", "restore", "delete"]
-Operation = Literal["insert", "update", "delete", "truncate"]
-#: Values by column, as text. A column that a change left as it was may be missing.
-Values = dict[str, str | None]
 
 ChangeId = Annotated[int, between(1, 2**62)]
 ChangeIds = Annotated[list[ChangeId], NOT_EMPTY, max_length(MAX_IDS)]
@@ -168,33 +166,6 @@ class BulkState(TypedDict):
     error: str
     remedy: str
     left_s: float | None
-
-
-@keeps_unknown_keys
-class ArchivedTable(TypedDict):
-    """``table`` is the original's qualified name, ``copy`` its name in the archive. ``rows`` is an estimate."""
-
-    table: str
-    copy: str
-    rows: int
-    bytes: int
-
-
-@named("AsideSet")
-@keeps_unknown_keys
-class Archive(TypedDict):
-    """The tables that were archived together, in the schema ``name``. Only the largest are ``listed``.
-
-    ``kept_at`` is empty if the time is unknown. ``current`` marks the archive of the present or last cluster.
-    """
-
-    name: str
-    kept_at: str
-    tables: int
-    rows: int
-    bytes: int
-    current: bool
-    listed: list[ArchivedTable]
 
 
 @keeps_unknown_keys

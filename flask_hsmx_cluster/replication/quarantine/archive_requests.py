@@ -7,6 +7,7 @@ from ...agent.store.store import NodeStore
 from ...core.rpc.dispatch import handles
 from ...sentence import Sentence
 from . import api, peer_api, worker_api
+from .archive_info import Archive
 from .router import Router
 
 
@@ -27,11 +28,11 @@ class ArchiveHandlers:
         return self._worker.send(worker_api.WorkerListArchives())
 
     @handles(api.DeleteArchive)
-    def delete_archive(self, request: api.DeleteArchive) -> api.Archive:
+    def delete_archive(self, request: api.DeleteArchive) -> Archive:
         return self._router.send_to(request.node, peer_api.PeerDeleteArchive(name=request.name))
 
     @handles(peer_api.PeerDeleteArchive)
-    def delete_local_archive(self, request: peer_api.PeerDeleteArchive) -> api.Archive:
+    def delete_local_archive(self, request: peer_api.PeerDeleteArchive) -> Archive:
         archive = self._worker.send(worker_api.WorkerDeleteArchive(name=request.name))
         text = Sentence(
             "Archived data was deleted on this gateway (tables: %(tables)s, rows: %(rows)s)",

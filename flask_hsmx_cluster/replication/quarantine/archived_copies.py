@@ -19,7 +19,7 @@ from ..catalog import Name, SharedTable, Wanted, describe
 from ..connections import Connection, fetch_one, table
 from ..row_sql import identifiers, listed
 from ..schema import let_owners_read
-from .api import Archive, ArchivedTable
+from .archive_info import Archive, ArchivedTable
 
 #: The current archive. Older ones get a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"

@@ -202,7 +202,11 @@ class BulkJob(BackgroundTask):
 
 
 def _worker_selection(only: Filter) -> _WorkerSelection:
-    selection: _WorkerSelection = {**only.selection(), "state": only.state}
+    selection = _WorkerSelection(
+        state=only.state, table=only.table, batch=only.batch, ids=list(only.ids), upto=only.upto
+    )
+    if only.row:
+        selection["row"] = only.row
     if only.decided:
         selection["decided"] = True
     return selection

@@ -1,4 +1,4 @@
-"""The selection of quarantined rows, shared by the web app, the agent and the worker."""
+"""The vocabulary of quarantined changes and their selection, shared by the web app, the agent and the worker."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from typing import Annotated, Final, Literal, NotRequired, TypedDict, get_args
 
 from ...values import between, matches, max_length, one_of
 
+Operation = Literal["insert", "update", "delete", "truncate"]
+#: Values by column, as text. A column that a change left as it was may be missing.
+Values = dict[str, str | None]
 State = Literal["kept", "reapplied", "discarded"]
 ROW_STATES: tuple[str, ...] = get_args(State)
 #: The states that a filter accepts; "" matches all.

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from .api import Change, Values
+from .api import Change
+from .filter import Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
     from ..catalog import SharedTable
@@ -44,7 +45,7 @@ def is_secret(column: str) -> bool:
     return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
 
 
-def choose(
+def choose_label(
     declared: Sequence[str], table: SharedTable | None, key: Values | None, versions: Iterable[Values | None]
 ) -> str:
     """Return a row's label: the values of the first candidate columns that have any, or else its key.
@@ -61,12 +62,12 @@ def choose(
 
 
 def format_change_name(change: Change) -> str:
-    return row_name(change["table_name"], change.get("label", ""), change["key"])
+    return format_row_name(change["table_name"], change.get("label", ""), change["key"])
 
 
-def row_name(table_name: str, label: str, key: Values | None) -> str:
+def format_row_name(table_name: str, label: str, key: Values | None) -> str:
     """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
-    return f"{table_name} {label or _listed(key or {}, key or ())}".rstrip()
+    return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
 def _candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:

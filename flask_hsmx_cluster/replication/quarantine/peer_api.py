@@ -13,7 +13,8 @@ from ...core.rpc.request import Arguments, PeerRequest
 from ...values import NOT_EMPTY, keeps_unknown_keys, max_length
 from ..api import Comparison
 from ..differences import Findings
-from .api import Action, Archive, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
+from .api import Action, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
+from .archive_info import Archive
 from .filter import MAX_IDS, BatchId, Ids, Name, Number, Selection, StateName, ValueField
 from .worker_api import ReapplyProgress, ReapplyResults
 

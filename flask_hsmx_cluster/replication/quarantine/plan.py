@@ -24,7 +24,9 @@ Targets = Mapping[Name, Target]
 def make_conflict(
     kind: Kind, target: Target, change: Change, present: Values | None = None, detail: str = ""
 ) -> Conflict:
-    known_as = label.choose(target.declared.label, target.table, change.key, [present, change.base, change.new_row])
+    known_as = label.choose_label(
+        target.declared.label, target.table, change.key, [present, change.base, change.new_row]
+    )
     return Conflict(kind, change, f"{change.table_name} {known_as}".rstrip(), present, detail)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NoReturn
 
 from ...agent.cluster import Cluster
-from ...core.rpc.dispatch import handles
+from ...core.rpc.dispatch import mark
 from ...core.rpc.request import PeerRequest, Reply
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
 from ...peer.rpc import PeerRPC
@@ -68,21 +68,21 @@ class Router:
 
 
 class NoDatabase:
-    """Answers the operator on a gateway that runs without a replicator."""
+    """Answers the operator on a gateway that runs without a replicator. One method refuses requests of every type."""
 
-    @handles(api.StartComparison)
-    @handles(api.StartRepair)
-    @handles(api.GetComparison)
-    @handles(api.ListChanges)
-    @handles(api.GetChange)
-    @handles(api.GetValue)
-    @handles(api.DiscardChanges)
-    @handles(api.ReapplyChange)
-    @handles(api.StartBulkAction)
-    @handles(api.GetBulkAction)
-    @handles(api.StopBulkAction)
-    @handles(api.ListArchives)
-    @handles(api.DeleteArchive)
+    @mark(api.StartComparison)
+    @mark(api.StartRepair)
+    @mark(api.GetComparison)
+    @mark(api.ListChanges)
+    @mark(api.GetChange)
+    @mark(api.GetValue)
+    @mark(api.DiscardChanges)
+    @mark(api.ReapplyChange)
+    @mark(api.StartBulkAction)
+    @mark(api.GetBulkAction)
+    @mark(api.StopBulkAction)
+    @mark(api.ListArchives)
+    @mark(api.DeleteArchive)
     def refuse(self) -> NoReturn:
         raise _not_shared_error()
 

@@ -15,8 +15,8 @@ from typing import Final
 from ...errors import RequestRefused, Values
 from ...sentence import Sentence
 from ..connections import Connection, fetch_one
-from .filter import FOUND_BY_COMPARISON, State
-from .store import NEW_KEY, Operation
+from .filter import FOUND_BY_COMPARISON, Operation, State
+from .store import NEW_KEY
 from .transactions import members_query
 
 #: Changes, and their stored bytes, that are held in memory at once.

@@ -7,10 +7,10 @@ Transactions that are already stored are recognised, so a repeated run adds noth
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
-from datetime import datetime, tzinfo
+from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Final
 from uuid import UUID, uuid4
 
@@ -18,8 +18,7 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ...sentence import Sentence
-from ..catalog import Name, SharedTable, Wanted, shared_tables
-from ..catalog import describe as describe_tables
+from ..catalog import Name, SharedTable, shared_tables
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..pgoutput import (
@@ -41,11 +40,8 @@ from ..pgoutput import (
     lsn_to_int,
 )
 from ..row_sql import Key
-from ..scope import Scope
-from . import label
-from .api import Operation
-from .api import Values as Values
-from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State, ValueField
+from .filter import VALUE_FIELDS, Filter, Operation, State, ValueField
+from .filter import Values as Values
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
 FETCH_MESSAGES: Final = 200
@@ -101,10 +97,6 @@ key, new_row, old_row, state, note"
 #: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
 _TRUNCATED_VALUES = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
-#: The last change that has a row's values. Those of a deletion may be unknown.
-_LAST_VALUES = f"""SELECT {_TRUNCATED_VALUES.format("new_row", label.MAX_LABEL_LENGTH + 1)} FROM hsmx_cluster.quarantine
-WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
-ORDER BY id + 0 DESC LIMIT 1"""
 _ROW = "schema_name, table_name, coalesce(key, 'null')"
 
 
@@ -150,7 +142,7 @@ class QuarantinedRow:
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
     :param old_row: the row before the change, if known.
-    :param label: what people know the row by; see :class:`Labels`.
+    :param label: what people know the row by; see :class:`.Labels`.
     """
 
     id: int
@@ -426,7 +418,7 @@ class Group:
     rows: int
 
 
-def groups(own: Connection, only: Filter) -> list[Group]:
+def list_groups(own: Connection, only: Filter) -> list[Group]:
     """Return the rows that have changes. The tables take turns, so that a busy one hides no other."""
     condition, parameters = build_condition(only)
     query = f"""
@@ -436,7 +428,7 @@ def groups(own: Connection, only: Filter) -> list[Group]:
     return [Group(*group) for group in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
-def count(own: Connection, only: Filter) -> int:
+def count_rows(own: Connection, only: Filter) -> int:
     condition, parameters = build_condition(only)
     return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
 
@@ -452,7 +444,7 @@ def newest(own: Connection) -> int:
     return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
-def row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
+def read_row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
     """Return one row.
 
     :param max_length: characters of each value; None: all of them.
@@ -463,7 +455,7 @@ def row(own: Connection, row_id: int, max_length: int | None = None) -> Quaranti
     return None if values is None else QuarantinedRow(*values)
 
 
-def piece(
+def read_value_part(
     own: Connection, row_id: int, which: ValueField, column: str, offset: int, max_length: int
 ) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
@@ -477,7 +469,16 @@ def piece(
     return None if part is None or part[0] is None else (part[0], part[1])
 
 
-def ids(own: Connection, only: Filter) -> list[int]:
+def read_last_values(own: Connection, table: Name, key: Values, max_length: int) -> Values | None:
+    """Return a row as its last change with values has left it. Those of a deletion may be unknown."""
+    query = f"""SELECT {_TRUNCATED_VALUES.format("new_row", max_length)} FROM hsmx_cluster.quarantine
+WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
+ORDER BY id + 0 DESC LIMIT 1"""
+    values: Values | None = fetch_one(own, query, Jsonb(key), Jsonb(key), *table)
+    return values
+
+
+def list_ids(own: Connection, only: Filter) -> list[int]:
     """Return the rows' ids, in the order in which the changes were made."""
     condition, parameters = build_condition(only)
     query = f"SELECT id FROM hsmx_cluster.quarantine WHERE {condition} AND id > %s ORDER BY id LIMIT %s"
@@ -508,46 +509,7 @@ def build_condition(only: Filter) -> tuple[str, list[object]]:
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 
-class Labels:
-    """Adds labels to quarantined rows. Each table is looked up once."""
-
-    def __init__(self, own: Connection, scope: Scope) -> None:
-        self._own = own
-        self._scope = scope
-        self._tables: dict[Name, SharedTable | None] = {}
-
-    def add(self, kept: QuarantinedRow) -> QuarantinedRow:
-        name = kept.schema_name, kept.table_name
-        if name not in self._tables:
-            self._tables[name] = describe_tables(self._own, [Wanted(*name)]).get(name)
-        declared = self._scope.find(*name)
-        versions = [kept.old_row, kept.new_row]
-        if kept.key and not any(versions):
-            versions = [fetch_one(self._own, _LAST_VALUES, Jsonb(kept.key), Jsonb(kept.key), *name)]
-        columns = declared.label if declared else ()
-        return replace(kept, label=label.choose(columns, self._tables[name], kept.key, versions))
-
-
-def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
-    """Return one change in English, for REST and exports: ``voucher K7QM-2B created 11:02:13 UTC on gw-a``.
-
-    :param names: gateway names by node id.
-    :param zone: time zone of the reader; the machine's if None.
-    """
-    node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    name = label.row_name(kept.table_name, kept.label, kept.key)
-    when = f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
-    if kept.operation == "truncate":
-        return f"{name}: all rows deleted {when}"
-    if kept.note == FOUND_BY_COMPARISON and kept.operation == "delete":
-        return f"{name} is missing on {node}"
-    if kept.note == FOUND_BY_COMPARISON:
-        return f"{name} exists only on {node}" if kept.operation == "insert" else f"{name} is different on {node}"
-    verb = {"insert": "created", "update": "changed", "delete": "deleted"}[kept.operation]
-    return f"{name} {verb} {when}"
-
-
-def mark(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
+def mark_rows(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of single rows that are in state ``before``, and return their number.
 
     This is for versions before 0.3, which apply row by row.

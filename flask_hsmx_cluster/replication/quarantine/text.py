@@ -11,8 +11,9 @@ from ...translate import format_time, ngettext, number
 from ...translate import gettext as _
 from ..api import Comparison, RepairSummary, TableComparison
 from ..verdict import Verdict
-from .api import Action, Archive, BulkState, Change, ChangePage, Reapplied, Values
-from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES
+from .api import Action, BulkState, Change, ChangePage, Reapplied
+from .archive_info import Archive
+from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES, Values
 from .label import format_change_name
 
 #: Longest value shown in a table, characters.

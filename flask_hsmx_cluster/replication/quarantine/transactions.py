@@ -74,7 +74,7 @@ class Page:
     last: Position
 
 
-def page(own: Connection, only: Filter, after: Position) -> Page:
+def list_page(own: Connection, only: Filter, after: Position) -> Page:
     """Return the transactions of the next ``only.limit`` changes that match."""
     condition, parameters = build_condition(only)
     query = f"""
@@ -86,11 +86,11 @@ def page(own: Connection, only: Filter, after: Position) -> Page:
     with own.transaction():
         own.execute("SET LOCAL enable_sort = off")  # without statistics, each page would sort all rows
         rows = own.execute(query.encode(), (*parameters, *after, only.limit)).fetchall()
-    counts = sizes(own, [row[0] for row in rows], only.state)
+    counts = read_sizes(own, [row[0] for row in rows], only.state)
     return Page({row[0]: counts.get(row[0], 0) for row in rows}, rows[-1][1:] if rows else after)
 
 
-def sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
+def read_sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
     """Return for each change how many changes its transaction has in a state; "" is any."""
     query = f"""
         SELECT unnest(ids), size FROM (
@@ -102,7 +102,7 @@ def sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int
     return dict(own.execute(query.encode(), (state, list(ids))).fetchall())
 
 
-def count(own: Connection, only: Filter) -> int:
+def count_changes(own: Connection, only: Filter) -> int:
     """Return how many changes an action takes: those that match, and those committed with them."""
     condition, parameters = build_condition(only)
     if not (only.table or only.row or only.ids):

@@ -6,18 +6,21 @@ import json
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from dataclasses import replace
+from datetime import tzinfo
 from typing import Final
 
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ...sentence import Sentence
+from ..catalog import Name, SharedTable, Wanted, describe
 from ..config import ReplicatorConfig
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..scope import Scope
-from . import archived_copies, store, transactions, worker_api
-from .api import Archive, ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
-from .filter import VALUE_FIELDS, Filter
+from . import archived_copies, label, store, transactions, worker_api
+from .api import ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
+from .archive_info import Archive
+from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter
 from .store import QuarantinedRow
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
@@ -55,7 +58,7 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     changes: list[Change] = []
     page_bytes = 0
     next_after = None
-    labels = store.Labels(own, scope)
+    labels = Labels(own, scope)
     max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
     # The extra character reveals that the database has truncated a value.
     with closing(_read_entries(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
@@ -75,8 +78,8 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     return _CountedList(
         after=next_after,
         rows=changes,
-        total=store.count(own, only),
-        affected=transactions.count(own, only),
+        total=store.count_rows(own, only),
+        affected=transactions.count_changes(own, only),
         waiting=store.waiting(own),
         tables=[{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))],
         batches=[
@@ -95,15 +98,54 @@ def _read_entries(
         with closing(store.stream(own, only, max_length)) as rows:
             yield from ((row, None) for row in rows)
         return
-    for group in store.groups(own, only):
-        if row := store.row(own, group.first, max_length):
+    for group in store.list_groups(own, only):
+        if row := store.read_row(own, group.first, max_length):
             yield row, group
 
 
 def _add_transaction_sizes(own: Connection, changes: list[Change]) -> None:
-    sizes = transactions.sizes(own, [change["id"] for change in changes])
+    sizes = transactions.read_sizes(own, [change["id"] for change in changes])
     for change in changes:
         change["transaction_changes"] = sizes.get(change["id"], 1)
+
+
+class Labels:
+    """Adds labels to quarantined rows. Each table is looked up once."""
+
+    def __init__(self, own: Connection, scope: Scope) -> None:
+        self._own = own
+        self._scope = scope
+        self._tables: dict[Name, SharedTable | None] = {}
+
+    def add(self, row: QuarantinedRow) -> QuarantinedRow:
+        name = row.schema_name, row.table_name
+        if name not in self._tables:
+            self._tables[name] = describe(self._own, [Wanted(*name)]).get(name)
+        declared = self._scope.find(*name)
+        versions = [row.old_row, row.new_row]
+        if row.key and not any(versions):
+            versions = [store.read_last_values(self._own, name, row.key, label.MAX_LABEL_LENGTH + 1)]
+        columns = declared.label if declared else ()
+        return replace(row, label=label.choose_label(columns, self._tables[name], row.key, versions))
+
+
+def describe_in_english(row: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
+    """Return one change in English, for REST and exports: ``voucher K7QM-2B created 11:02:13 UTC on gw-a``.
+
+    :param names: gateway names by node id.
+    :param zone: time zone of the reader; the machine's if None.
+    """
+    node = (names or {}).get(row.source_node, row.source_node[:12])
+    name = label.format_row_name(row.table_name, row.label, row.key)
+    when = f"{row.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
+    if row.operation == "truncate":
+        return f"{name}: all rows deleted {when}"
+    if row.note == FOUND_BY_COMPARISON and row.operation == "delete":
+        return f"{name} is missing on {node}"
+    if row.note == FOUND_BY_COMPARISON:
+        return f"{name} exists only on {node}" if row.operation == "insert" else f"{name} is different on {node}"
+    verb = {"insert": "created", "update": "changed", "delete": "deleted"}[row.operation]
+    return f"{name} {verb} {when}"
 
 
 def to_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> Change:
@@ -126,7 +168,7 @@ def to_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> 
         note=row.note,
         label=row.label,
         shortened=False,
-        text=store.describe(row, names),
+        text=describe_in_english(row, names),
     )
     if len(json.dumps({field: change[field] for field in VALUE_FIELDS})) > max_bytes:
         change["shortened"] = True
@@ -162,19 +204,19 @@ class QuarantineView:
     @handles(worker_api.WorkerGetChange)
     def get_change(self, request: worker_api.WorkerGetChange) -> Change:
         own = self._connection()
-        row = store.row(own, request.row_id, DETAIL_VALUE_BYTES + 1)
+        row = store.read_row(own, request.row_id, DETAIL_VALUE_BYTES + 1)
         if row is None or row.schema_name == SCHEMA:
             raise RequestRefused(
                 Sentence("There is no change %(row_id)s in quarantine.", row_id=request.row_id),
                 Sentence("Reload the list."),
             )
-        change = to_change(store.Labels(own, self._setup().scope).add(row), request.names, DETAIL_VALUE_BYTES)
+        change = to_change(Labels(own, self._setup().scope).add(row), request.names, DETAIL_VALUE_BYTES)
         _add_transaction_sizes(own, [change])
         return change
 
     @handles(worker_api.WorkerGetValue)
     def get_value(self, request: worker_api.WorkerGetValue) -> ValuePart:
-        part = store.piece(
+        part = store.read_value_part(
             self._connection(), request.row_id, request.which, request.column, request.offset, VALUE_PART_LENGTH
         )
         if part is None:
@@ -183,11 +225,11 @@ class QuarantineView:
 
     @handles(worker_api.CountChanges)
     def count_changes(self, request: worker_api.CountChanges) -> worker_api.Count:
-        return {"rows": transactions.count(self._connection(), request.to_filter())}
+        return {"rows": transactions.count_changes(self._connection(), request.to_filter())}
 
     @handles(worker_api.ListTransactions)
     def list_transactions(self, request: worker_api.ListTransactions) -> worker_api.TransactionPage:
-        page = transactions.page(self._connection(), request.to_filter(), request.position or transactions.START)
+        page = transactions.list_page(self._connection(), request.to_filter(), request.position or transactions.START)
         return {"transactions": list(page.sizes.items()), "position": list(page.last)}
 
     @handles(worker_api.MarkTransactions)
@@ -205,11 +247,11 @@ class QuarantineView:
 
     @handles(worker_api.ListChangeIds)
     def list_change_ids(self, request: worker_api.ListChangeIds) -> worker_api.IdList:
-        return {"ids": store.ids(self._connection(), request.to_filter())}
+        return {"ids": store.list_ids(self._connection(), request.to_filter())}
 
     @handles(worker_api.MarkChanges)
     def mark_changes(self, request: worker_api.MarkChanges) -> worker_api.Marked:
-        return {"marked": store.mark(self._connection(), request.ids, request.before, request.after)}
+        return {"marked": store.mark_rows(self._connection(), request.ids, request.before, request.after)}
 
     # -- archives ---------------------------------------------------------------------------------------------
 

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import NotRequired, Protocol, TypedDict
 
 from ...core.rpc.request import Arguments, Reply, WorkerRequest
-from .api import Archive, ArchiveList, Change, ChangeList, ValuePart
+from .api import ArchiveList, Change, ChangeList, ValuePart
+from .archive_info import Archive
 from .filter import Filter, State, ValueField
 
 

@@ -1,20 +1,25 @@
-"""What people ask of the data of both gateways, wherever it lies; the databases are told what a test wants."""
+"""The operator's requests about quarantine, archives and comparison, between pair agents with fake replicators."""
 
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster import values
 from flask_hsmx_cluster.control import result_from_dict
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest
+from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, DataConflict, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
-from flask_hsmx_cluster.replication.quarantine import admin as admin_module
-from flask_hsmx_cluster.replication.quarantine import bulk
-from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin, DataVerbs
-from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob, event
+from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD, PeerRPC
+from flask_hsmx_cluster.replication.quarantine import api, bulk, reapply_requests
+from flask_hsmx_cluster.replication.quarantine.agent import register
+from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob, bulk_event
+from flask_hsmx_cluster.replication.quarantine.comparison import ComparisonManager
+from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from tests.waiting import within
 
 A = "a" * 32
@@ -43,7 +48,7 @@ ROW = {
     "label": "KX7-22Q",
 }
 
-ASIDE: dict[str, Any] = {
+ARCHIVES: dict[str, Any] = {
     "database": "hsmx",
     "sets": [
         {
@@ -59,13 +64,13 @@ ASIDE: dict[str, Any] = {
 }
 
 
-class Link:
-    """A replicator that notes what it is asked."""
+class FakeReplicator:
+    """A replicator that records its requests."""
 
     shared = True
 
     def __init__(self, waiting: int) -> None:
-        self.asked: list[tuple[str, dict[str, Any]]] = []
+        self.requests: list[tuple[str, dict[str, Any]]] = []
         self.waiting = waiting
         self.marked: list[int] = []
         #: Changes that this gateway has applied, and that nobody has marked.
@@ -74,8 +79,13 @@ class Link:
         #: Marking waits while a test holds it.
         self.marking = threading.Lock()
 
+    def send(self, request: WorkerRequest[Any]) -> Any:
+        """Pass the request on in the form in which the real worker would accept it."""
+        type(request).from_json(request.to_json())
+        return self.ask(request.wire_name, **request.to_json())
+
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
-        self.asked.append((verb, arguments))
+        self.requests.append((verb, arguments))
         if verb in ("mark", "mark_transactions"):
             with self.marking:
                 self.marked += arguments["ids"]
@@ -113,132 +123,166 @@ class Link:
             "quarantine_ids": {"ids": [row_id for row_id in unmarked if row_id > after]},
             "make_some": {
                 "made": arguments.get("ids", [])[:1],
-                "unfit": [{"id": one, "kind": "unique", "text": "no"} for one in arguments.get("ids", [])[1:]],
+                "unfit": [{"id": entry, "kind": "unique", "text": "no"} for entry in arguments.get("ids", [])[1:]],
             },
             "unmarked_changes": {"ids": self.applied},
-            "aside": ASIDE,
-            "drop_aside": ASIDE["sets"][0],
+            "aside": ARCHIVES,
+            "drop_aside": ARCHIVES["sets"][0],
         }.get(verb, {"made": True})
 
 
-SWEPT = BulkJob(BulkActions(Link(0).ask, lambda ids: {}, lambda state: None, lambda: None)).state()
+IDLE_BULK_STATE = BulkJob(FakeReplicator(0), None, lambda _state: None).state()
 
 
-class Wire:
-    """Joins two gateways; cut, nobody answers."""
+class FakeRPC(PeerRPC):
+    """Delivers requests to the other gateway without sealing them."""
+
+    def __init__(self, pair: Pair, node_id: str) -> None:
+        self.handlers = Dispatcher(PeerRequest)
+        self._pair = pair
+        self._node_id = node_id
+
+    def _exchange(self, verb: str, arguments: dict[str, Any], *_options: Any, **_keywords: Any) -> Any:
+        if self._pair.disconnected:
+            raise PeerUnavailable("The other gateway does not answer.")
+        return self._pair[other_id(self._node_id)].answer_peer(verb, arguments)
+
+
+class Gateway:
+    """Stands in for the agent with which the feature registers."""
+
+    def __init__(self, pair: Pair, node_id: str, waiting: int, has_database: bool = True) -> None:
+        self.worker = FakeReplicator(waiting)
+        self.rpc = FakeRPC(pair, node_id)
+        self.config = SimpleNamespace(state_dir="/nonexistent")
+        self.store = SimpleNamespace(record=lambda *event: pair.events.append((node_id, *event)))
+        self.cluster = SimpleNamespace(
+            node_id=node_id,
+            config=self.config,
+            foreign=False,
+            settings=lambda: SimpleNamespace(nodes=NODES),
+            revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=NODES))),
+            peer=lambda: NODES[node_id == A],
+            role=lambda: "active" if node_id == A else "passive",
+        )
+        self.parts: dict[type, Any] = {}
+        #: By wire name: replies to the peer in place of the real ones, and the requests that this version lacks.
+        self.peer_replies: dict[str, Callable[[dict[str, Any]], Any]] = {}
+        self.unknown_verbs: set[str] = set()
+        self._control = Dispatcher(ControlRequest)
+        self._has_database = has_database
+        register(self)
+
+    def find(self, _manager_type: type) -> Any:
+        manager = SimpleNamespace(seen=lambda: self.worker.ask("look"), when_shared=None)
+        return manager if self._has_database else None
+
+    def get(self, _worker_type: type) -> FakeReplicator:
+        return self.worker
+
+    def add(self, part: Any) -> Any:
+        self.parts[type(part)] = part
+        self._control.add(part)
+        self.rpc.handlers.add(part)
+        return part
+
+    def send(self, request: ControlRequest[Any]) -> Any:
+        return self._control.dispatch(request)
+
+    def answer_peer(self, verb: str, arguments: dict[str, Any]) -> Any:
+        if verb in self.unknown_verbs:
+            raise UnknownRequest(NOT_UNDERSTOOD)
+        if verb in self.peer_replies:
+            return self.peer_replies[verb](arguments)
+        request = self.rpc.handlers.read(verb, arguments)
+        request.note_sender(other_id(self.cluster.node_id))
+        return values.write(self.rpc.handlers.dispatch(request)) or {}
+
+    def worker_verbs(self) -> list[str]:
+        return [verb for verb, _arguments in self.worker.requests if verb != "look"]
+
+
+class Pair(dict[str, Gateway]):
+    """Two gateways by id. ``A`` is active, and ``B`` has two changes in quarantine."""
 
     def __init__(self) -> None:
-        self.handlers: dict[str, dict[str, Any]] = {A: {}, B: {}}
-        self.cut = False
-
-    def end(self, own: str) -> Any:
-        other = self.handlers[B if own == A else A]
-
-        def ask(verb: str, timeout_s: float = 0.0, repeatable: bool = True, **arguments: Any) -> Any:
-            if self.cut:
-                raise PeerUnavailable("The other gateway does not answer.")
-            if verb not in other:
-                raise RequestRefused(NOT_UNDERSTOOD)
-            return other[verb](own, arguments)
-
-        def handle(verb: str, handler: Any) -> None:
-            self.handlers[own][verb] = handler
-
-        return SimpleNamespace(ask=ask, handle=handle)
+        self.events: list[tuple[Any, ...]] = []
+        self.disconnected = False
+        super().__init__({A: Gateway(self, A, waiting=0), B: Gateway(self, B, waiting=2)})
 
 
-class Two:
-    def __init__(self, active: str = A) -> None:
-        self.wire = Wire()
-        self.events = []
-        self.link = {A: Link(0), B: Link(2)}
-        self.admin = {node: self._admin(node, active) for node in (A, B)}
-        self.verbs = {A: DataVerbs(), B: DataVerbs()}
-        for node, verbs in self.verbs.items():
-            verbs._data_admin = self.admin[node]
-
-    def _admin(self, node: str, active: str) -> DataAdmin:
-        settings = SimpleNamespace(nodes=NODES, peer_of=lambda own: NODES[1] if own == A else NODES[0])
-        revision_state = SimpleNamespace(applied=SimpleNamespace(settings=settings))
-        cluster: Any = SimpleNamespace(
-            node_id=node,
-            config=SimpleNamespace(state_dir="/nonexistent"),
-            foreign=False,
-            revision_state=lambda: revision_state,
-            role=lambda: "active" if node == active else "passive",
-            store=SimpleNamespace(record=lambda *words: self.events.append((node, *words))),
-        )
-        link: Any = self.link[node]
-        return DataAdmin(cluster, self.wire.end(node), link, lambda: link.ask("look"))
-
-    def done(self, node: str) -> list[str]:
-        return [verb for verb, _arguments in self.link[node].asked if verb != "look"]
+def other_id(node_id: str) -> str:
+    return B if node_id == A else A
 
 
 @pytest.fixture
-def two() -> Two:
-    return Two()
+def pair() -> Pair:
+    return Pair()
 
 
-@pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
-def test_rows_are_read_where_they_lie(two: Two, asked: str, lies: str) -> None:
-    page = two.verbs[asked].quarantine(node=lies, table="public.voucher")
-    assert page["node"] == lies
-    assert two.done(lies) == ["quarantine"]
-    assert two.done(B if lies == A else A) == []
-    assert two.link[lies].asked[-1][1]["names"] == {A: "gw-a", B: "gw-b"}
-    assert two.verbs[asked].quarantine_row(7, lies) == {**ROW, "id": 7}
-    assert two.verbs[asked].discard([1, 2], lies) == {"discarded": 2}
-    assert two.events == [(lies, "discarded", "info", "Quarantined changes discarded: 2")]
+@pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
+def test_changes_are_read_and_discarded_on_the_gateway_that_holds_them(pair: Pair, receiver: str, holder: str) -> None:
+    page = pair[receiver].send(api.ListChanges(node=holder, table="public.voucher"))
+    assert page["node"] == holder
+    assert pair[holder].worker_verbs() == ["quarantine"]
+    assert pair[B if holder == A else A].worker_verbs() == []
+    assert pair[holder].worker.requests[-1][1]["names"] == {A: "gw-a", B: "gw-b"}
+    assert pair[receiver].send(api.GetChange(row_id=7, node=holder)) == {**ROW, "id": 7}
+    assert pair[receiver].send(api.DiscardChanges(ids=[1, 2], node=holder)) == {"discarded": 2}
+    assert pair.events == [(holder, "discarded", "info", "Quarantined changes discarded: 2")]
 
 
-@pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
-def test_a_change_is_made_on_the_active_gateway_and_marked_where_it_lies(two: Two, asked: str, lies: str) -> None:
-    two.verbs[asked].reapply(7, False, lies, "")
-    assert "make" in two.done(A)
-    assert "make" not in two.done(B)
-    assert "mark_transactions" in two.done(lies)
-    assert [kind for _node, kind, *_rest in two.events] == ["reapplied"]
-
-
-@pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
-def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(
-    two: Two, asked: str, lies: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
+def test_change_is_reapplied_on_the_active_gateway_and_marked_by_its_holder(
+    pair: Pair, receiver: str, holder: str
 ) -> None:
-    monkeypatch.setattr(bulk, "PROMPT_S", 100.0)
-    two.link[lies].waiting = 2
-    verbs = two.verbs[asked]
-    verbs.sweep("reapply", lies, upto=5)
-    assert within(10, lambda: not verbs.swept(lies)["under_way"])
-    assert {verb for verb in two.done(A) if "make" in verb} == {"make_some"}
-    assert "make_some" not in two.done(B)
-    assert two.link[lies].marked == [1, 2], "the second one fitted in the second pass"
-    assert two.events == [(lies, "reapplied", "info", "Quarantined changes applied again: 2", ())]
+    pair[receiver].send(api.ReapplyChange(row_id=7, overwrite=False, node=holder, seen=""))
+    assert "make" in pair[A].worker_verbs()
+    assert "make" not in pair[B].worker_verbs()
+    assert "mark_transactions" in pair[holder].worker_verbs()
+    assert [kind for _node, kind, *_rest in pair.events] == ["reapplied"]
 
 
-@pytest.mark.parametrize("lies", [A, B])
-def test_discarding_of_many_is_recorded_where_they_lie(two: Two, lies: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
-    two.link[lies].waiting = 3
-    with two.link[lies].marking:
-        two.verbs[A].sweep("discard", lies, table="public.voucher", upto=5)
-    assert within(10, lambda: len(two.events) == 2)
-    assert [words[1:4] for words in two.events] == [
+@pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
+def test_bulk_reapply_runs_on_the_active_gateway_and_is_marked_by_the_holder(
+    pair: Pair, receiver: str, holder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "RESULT_TIMEOUT_S", 100.0)
+    pair[holder].worker.waiting = 2
+    gateway = pair[receiver]
+    gateway.send(api.StartBulkAction(action="reapply", node=holder, upto=5))
+    assert within(10, lambda: not gateway.send(api.GetBulkAction(node=holder))["under_way"])
+    assert {verb for verb in pair[A].worker_verbs() if "make" in verb} == {"make_some"}
+    assert "make_some" not in pair[B].worker_verbs()
+    assert pair[holder].worker.marked == [1, 2], "the second entry fitted in the second pass"
+    assert pair.events == [(holder, "reapplied", "info", "Quarantined changes applied again: 2", ())]
+
+
+@pytest.mark.parametrize("holder", [A, B])
+def test_bulk_discard_is_recorded_by_the_holder(pair: Pair, holder: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bulk, "RESULT_TIMEOUT_S", 0.0)
+    pair[holder].worker.waiting = 3
+    with pair[holder].worker.marking:
+        pair[A].send(api.StartBulkAction(action="discard", node=holder, table="public.voucher", upto=5))
+    assert within(10, lambda: len(pair.events) == 2)
+    assert [event[1:4] for event in pair.events] == [
         ("discarded", "info", "Started to discard quarantined changes: 3; table public.voucher"),
         ("discarded", "info", "Quarantined changes discarded: 3; table public.voucher"),
     ]
-    assert two.verbs[A].sweep_stop(lies)["done"] == 3
+    assert pair[A].send(api.StopBulkAction(node=holder))["done"] == 3
 
 
-def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk, "RETRY_S", 0.0)
-    two.wire.cut = True
-    two.verbs[B].sweep("reapply", B, upto=5)
-    assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
-    assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer."
-    assert two.link[B].marked == []
+def test_bulk_reapply_fails_and_marks_nothing_if_the_peer_is_unreachable(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "RETRY_INTERVAL_S", 0.0)
+    pair.disconnected = True
+    pair[B].send(api.StartBulkAction(action="reapply", node=B, upto=5))
+    assert within(10, lambda: not pair[B].send(api.GetBulkAction(node=B))["under_way"])
+    assert pair[B].send(api.GetBulkAction(node=B))["error"] == "The other gateway does not answer."
+    assert pair[B].worker.marked == []
     failed = ("reapplied", "warning", "Quarantined changes applied again: 0; the action then failed")
-    assert within(10, lambda: [words[1:4] for words in two.events[-1:]] == [failed])
+    assert within(10, lambda: [event[1:4] for event in pair.events[-1:]] == [failed])
 
 
 @pytest.mark.parametrize(
@@ -251,19 +295,19 @@ def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypa
         {"made": [], "unfit": []},
     ],
 )
-def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
-    two: Two, monkeypatch: pytest.MonkeyPatch, answer: Any
+def test_bulk_reapply_fails_on_an_invalid_reply_of_the_active_gateway(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, answer: Any
 ) -> None:
-    monkeypatch.setattr(bulk, "RETRY_S", 0.0)
-    two.wire.handlers[A]["data_apply_some"] = lambda _sender, _told: answer
-    two.verbs[B].sweep("reapply", B, upto=5)
-    assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
-    assert two.verbs[B].swept(B)["error"]
-    assert two.link[B].marked == []
+    monkeypatch.setattr(bulk, "RETRY_INTERVAL_S", 0.0)
+    pair[A].peer_replies["data_apply_some"] = lambda _arguments: answer
+    pair[B].send(api.StartBulkAction(action="reapply", node=B, upto=5))
+    assert within(10, lambda: not pair[B].send(api.GetBulkAction(node=B))["under_way"])
+    assert pair[B].send(api.GetBulkAction(node=B))["error"]
+    assert pair[B].worker.marked == []
 
 
-@pytest.mark.parametrize("lies", [A, B])
-def test_the_filter_reaches_the_worker_as_flat_arguments(two: Two, lies: str) -> None:
+@pytest.mark.parametrize("holder", [A, B])
+def test_the_filter_reaches_the_worker_as_flat_arguments(pair: Pair, holder: str) -> None:
     only = {
         "after": 3,
         "limit": 7,
@@ -272,70 +316,69 @@ def test_the_filter_reaches_the_worker_as_flat_arguments(two: Two, lies: str) ->
         "whole": True,
         "batch": "01234567-89ab-cdef-0123-456789abcdef",
     }
-    two.verbs[A].quarantine(node=lies, **only)
-    assert two.link[lies].asked == [("quarantine", {**only, "names": {A: "gw-a", B: "gw-b"}})]
+    pair[A].send(api.ListChanges(node=holder, **only))
+    assert pair[holder].worker.requests == [("quarantine", {**only, "names": {A: "gw-a", B: "gw-b"}})]
 
 
-def test_ids_together_with_a_filter_are_refused(two: Two) -> None:
+def test_ids_together_with_a_filter_are_refused(pair: Pair) -> None:
     with pytest.raises(RequestRefused, match="both by id and by a filter"):
-        two.verbs[A].sweep("discard", B, ids=[1], table="public.room")
-    assert two.done(B) == []
+        pair[A].send(api.StartBulkAction(action="discard", node=B, ids=[1], table="public.room"))
+    assert pair[B].worker_verbs() == []
 
 
-def test_an_active_gateway_of_a_former_version_applies_row_by_row(two: Two) -> None:
-    for verb in ("data_apply", "data_apply_some", "data_unmarked", "data_release"):
-        del two.wire.handlers[A][verb]
-    two.wire.handlers[A]["data_make_some"] = lambda _sender, request: {"made": request["ids"], "unfit": []}
-    assert two.verbs[B].reapply(1)["made"]
-    two.verbs[B].sweep("reapply", upto=5)
-    assert within(10, lambda: not two.verbs[B].swept()["under_way"])
-    assert (two.verbs[B].swept()["error"], two.link[B].marked[:2]) == ("", [1, 2])
+def test_older_active_gateway_reapplies_row_by_row(pair: Pair) -> None:
+    pair[A].unknown_verbs = {"data_apply", "data_apply_some", "data_unmarked", "data_release"}
+    pair[A].peer_replies["data_make_some"] = lambda request: {"made": request["ids"], "unfit": []}
+    assert pair[B].send(api.ReapplyChange(row_id=1))["made"]
+    pair[B].send(api.StartBulkAction(action="reapply", upto=5))
+    assert within(10, lambda: not pair[B].send(api.GetBulkAction())["under_way"])
+    assert (pair[B].send(api.GetBulkAction())["error"], pair[B].worker.marked[:2]) == ("", [1, 2])
 
 
 @pytest.mark.parametrize(("action", "only"), [("discard", {"row": 1}), ("delete", {})])
-def test_a_former_version_is_not_sent_a_selection_that_it_would_widen(two: Two, action: str, only: Any) -> None:
-    del two.wire.handlers[B]["data_bulk"]
+def test_a_former_version_is_not_sent_a_selection_that_it_would_widen(pair: Pair, action: str, only: Any) -> None:
+    pair[B].unknown_verbs = {"data_bulk"}
     with pytest.raises(RequestRefused, match="does not understand"):
-        two.verbs[A].sweep(action, B, upto=5, **only)
+        pair[A].send(api.StartBulkAction(action=action, node=B, upto=5, **only))
 
 
-def test_a_long_transaction_is_left_to_a_bulk_job_that_marks_it(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admin_module, "APPLY_TIMEOUT_S", 0.0)
-    two.link[B].waiting = 1
+def test_a_long_transaction_is_left_to_a_bulk_job_that_marks_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reapply_requests, "REAPPLY_TIMEOUT_S", 0.0)
+    pair[B].worker.waiting = 1
     with pytest.raises(RequestRefused, match="goes on as a bulk action"):
-        two.verbs[A].reapply(1, node=B)
-    assert within(10, lambda: two.link[B].marked == [1])
+        pair[A].send(api.ReapplyChange(row_id=1, node=B))
+    assert within(10, lambda: pair[B].worker.marked == [1])
 
 
 @pytest.mark.parametrize("step", ["discard", "sweep", "expire"])
-def test_what_an_interrupted_action_has_applied_is_marked_before_it_can_be_discarded(two: Two, step: str) -> None:
-    two.link[A].applied = [1]
+def test_interrupted_reapply_is_marked_before_discarding(pair: Pair, step: str) -> None:
+    pair[A].worker.applied = [1]
     {
-        "discard": lambda: two.verbs[B].discard([1]),
-        "sweep": lambda: two.verbs[B].sweep("discard", ids=[1]),
-        "expire": two.admin[B].expire,
+        "discard": lambda: pair[B].send(api.DiscardChanges(ids=[1])),
+        "sweep": lambda: pair[B].send(api.StartBulkAction(action="discard", ids=[1])),
+        "expire": pair[B].parts[QuarantineManager].expire,
     }[step]()
-    marks = [arguments for verb, arguments in two.link[B].asked if verb == "mark_transactions"]
+    marks = [arguments for verb, arguments in pair[B].worker.requests if verb == "mark_transactions"]
     assert marks[0] == {"ids": [1], "before": "kept", "after": "reapplied"}
 
 
-def test_deleting_and_expiring_are_recorded(two: Two) -> None:
-    two.verbs[A].sweep("delete", B, upto=5, state="discarded")
-    assert within(10, lambda: two.events and two.events[-1][3] == "Changes deleted from quarantine: 2")
-    assert two.link[B].asked[-2] == ("delete_transactions", {"ids": [1, 2], "state": "discarded"})
-    two.admin[B].expire()
-    assert two.events[-1][3] == "Changes deleted from quarantine 30 days after they were applied or discarded: 2"
+def test_deleting_and_expiring_are_recorded(pair: Pair) -> None:
+    pair[A].send(api.StartBulkAction(action="delete", node=B, upto=5, state="discarded"))
+    assert within(10, lambda: pair.events and pair.events[-1][3] == "Changes deleted from quarantine: 2")
+    assert pair[B].worker.requests[-2] == ("delete_transactions", {"ids": [1, 2], "state": "discarded"})
+    pair[B].parts[QuarantineManager].expire()
+    assert pair.events[-1][3] == "Changes deleted from quarantine 30 days after they were applied or discarded: 2"
 
 
-def test_nothing_is_chosen_by_naming_nothing(two: Two) -> None:
+def test_empty_selection_is_refused(pair: Pair) -> None:
     with pytest.raises(RequestRefused, match="No change was selected"):
-        two.verbs[A].sweep("discard")
+        pair[A].send(api.StartBulkAction(action="discard"))
 
 
-def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None:
+def test_bulk_event_names_the_selection_and_the_conflicts() -> None:
     reasons = [{"kind": "unique", "rows": 2, "example": "voucher 7 has a value that another row has", "id": 7}]
     state = {
-        **SWEPT,
+        **IDLE_BULK_STATE,
         "action": "reapply",
         "table": "public.voucher",
         "batch": "0123456789abcdef",
@@ -345,21 +388,21 @@ def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None
         "stopped": True,
         "reasons": reasons,
     }
-    assert event(state)[2:] == (
+    assert bulk_event(state)[2:] == (
         "Quarantined changes applied again: 5; table public.voucher; resync 01234567; still in quarantine because of "
         "conflicts: 2; the action was stopped",
         ("Conflicts: 2, for example change 7",),
     )
 
 
-@pytest.mark.parametrize("lies", [A, B])
-def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies: str) -> None:
-    assert two.verbs[A].aside(lies) == {**ASIDE, "node": lies}
-    assert two.verbs[A].aside_delete("hsmx_cluster_aside", lies)["rows"] == 52
-    assert two.done(lies) == ["aside", "drop_aside"]
-    assert two.events == [
+@pytest.mark.parametrize("holder", [A, B])
+def test_archive_is_deleted_and_recorded_by_its_holder(pair: Pair, holder: str) -> None:
+    assert pair[A].send(api.ListArchives(node=holder)) == {**ARCHIVES, "node": holder}
+    assert pair[A].send(api.DeleteArchive(name="hsmx_cluster_aside", node=holder))["rows"] == 52
+    assert pair[holder].worker_verbs() == ["aside", "drop_aside"]
+    assert pair.events == [
         (
-            lies,
+            holder,
             "aside_deleted",
             "info",
             "Archived data was deleted on this gateway (tables: 2, rows: 52)",
@@ -368,48 +411,56 @@ def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies
     ]
 
 
-def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
-    two.link[A].conflict = DataConflict("It was changed.", kind="changed", present={"id": "1"}, seen="f" * 64)
+def test_conflict_keeps_its_details_and_marks_nothing(pair: Pair) -> None:
+    pair[A].worker.conflict = DataConflict("It was changed.", kind="changed", present={"id": "1"}, seen="f" * 64)
     with pytest.raises(DataConflict) as caught:
-        two.verbs[A].reapply(7, False, B, "")
+        pair[A].send(api.ReapplyChange(row_id=7, overwrite=False, node=B, seen=""))
     assert caught.value.present == {"id": "1"}
-    assert two.link[B].marked == []
-    assert two.events == []
+    assert pair[B].worker.marked == []
+    assert pair.events == []
 
 
-def test_overwriting_says_which_row_was_seen(two: Two) -> None:
-    assert two.verbs[A].reapply(7, True, B, "f" * 64) == {"made": True, "name": "voucher KX7-22Q", "changes": 1}
-    (made,) = [arguments for verb, arguments in two.link[A].asked if verb == "make"]
+def test_overwrite_passes_on_the_digest_of_the_conflict(pair: Pair) -> None:
+    assert pair[A].send(api.ReapplyChange(row_id=7, overwrite=True, node=B, seen="f" * 64)) == {
+        "made": True,
+        "name": "voucher KX7-22Q",
+        "changes": 1,
+    }
+    (made,) = [arguments for verb, arguments in pair[A].worker.requests if verb == "make"]
     assert (made["overwrite"], made["seen"]) == (True, "f" * 64)
-    assert two.events[0][3:] == (
+    assert pair.events[0][3:] == (
         "Quarantined change 7 to the table voucher was applied again on the active gateway",
         ("The current row was overwritten",),
     )
 
 
-def test_another_gateway_than_the_two_is_refused(two: Two) -> None:
-    for ask in (lambda: two.verbs[A].quarantine_row(1, "c" * 32), lambda: two.verbs[A].discard([1], "'; DROP TABLE x")):
+def test_unknown_gateway_id_is_refused(pair: Pair) -> None:
+    for ask in (
+        lambda: pair[A].send(api.GetChange(row_id=1, node="c" * 32)),
+        lambda: pair[A].send(api.DiscardChanges(ids=[1], node="'; DROP TABLE x")),
+    ):
         with pytest.raises(RequestRefused, match="no such gateway"):
             ask()
 
 
-def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
-    admin = two.admin[A]
-    assert [one["waiting"] for one in admin.quarantine_status()] == [0, None], "not known yet"
-    assert admin.alarms() == []
-    admin.ask_peer()
-    assert [(one["name"], one["waiting"]) for one in admin.quarantine_status()] == [("gw-a", 0), ("gw-b", 2)]
-    ((key, severity, text, remedy),) = admin.alarms()
+def test_waiting_changes_of_the_peer_are_counted_and_raise_an_alarm(pair: Pair) -> None:
+    manager = pair[A].parts[QuarantineManager]
+    assert [entry["waiting"] for entry in manager.waiting_counts()] == [0, None], "not known yet"
+    assert manager.alarms() == []
+    manager.poll_peer()
+    assert [(entry["name"], entry["waiting"]) for entry in manager.waiting_counts()] == [("gw-a", 0), ("gw-b", 2)]
+    ((key, severity, text, remedy),) = manager.alarms()
     assert severity == "warning"
     assert text.startswith("Changes in quarantine on gw-b: 2.")
     assert remedy
     assert B[:8] in key
-    two.wire.cut = True
-    assert "does not answer" in admin.ask_peer() and admin.alarms(), "what was seen last may be so still"
+    pair.disconnected = True
+    assert "does not answer" in manager.poll_peer()
+    assert manager.alarms(), "the last count may still hold"
 
 
 @pytest.mark.parametrize(
-    ("verb", "told"),
+    ("verb", "arguments"),
     [
         ("data_quarantine", {"after": -1, "limit": 1, "table": "", "state": "kept"}),
         ("data_quarantine", {"after": 0, "limit": 1, "table": "x" * 300, "state": "kept"}),
@@ -437,10 +488,10 @@ def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
         ("data_aside_delete", {"name": ["public"]}),
     ],
 )
-def test_what_a_hostile_gateway_asks_is_refused(two: Two, verb: str, told: dict[str, Any]) -> None:
+def test_invalid_peer_request_is_refused(pair: Pair, verb: str, arguments: dict[str, Any]) -> None:
     with pytest.raises(ClusterError):
-        two.wire.handlers[A][verb](B, told)
-    assert two.done(A) == []
+        pair[A].answer_peer(verb, arguments)
+    assert pair[A].worker_verbs() == []
 
 
 PAGE = {
@@ -465,49 +516,52 @@ STEP = {"table": "x", "tables_done": 0, "tables": 1, "all_rows": 1, "all_expecte
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_what_a_broken_gateway_answers_breaks_no_page(two: Two, whole: bool) -> None:
-    verbs = two.verbs[A]
-    handlers = two.wire.handlers[B]
+def test_malformed_peer_reply_is_refused(pair: Pair, whole: bool) -> None:
+    gateway = pair[A]
+    handlers = pair[B].peer_replies
 
-    def told(verb: str, answer: Any) -> Any:
-        handlers[verb] = lambda _sender, _told: answer
+    def prepare_request(verb: str, answer: Any) -> Any:
+        handlers[verb] = lambda _arguments: answer
         return {
-            "data_quarantine": lambda: verbs.quarantine(node=B, whole=whole),
-            "data_row": lambda: verbs.quarantine_row(1, B),
-            "data_look": verbs.verified,
-            "data_verify": verbs.verify,
-            "data_discard": lambda: verbs.discard([1], B),
-            "data_swept": lambda: verbs.swept(B),
-            "data_value": lambda: verbs.quarantine_value(1, "key", "id", 0, B),
-            "data_aside": lambda: verbs.aside(B),
-            "data_aside_delete": lambda: verbs.aside_delete("x", B),
+            "data_quarantine": lambda: gateway.send(api.ListChanges(node=B, whole=whole)),
+            "data_row": lambda: gateway.send(api.GetChange(row_id=1, node=B)),
+            "data_look": lambda: gateway.send(api.GetComparison()),
+            "data_verify": lambda: gateway.send(api.StartComparison()),
+            "data_discard": lambda: gateway.send(api.DiscardChanges(ids=[1], node=B)),
+            "data_swept": lambda: gateway.send(api.GetBulkAction(node=B)),
+            "data_value": lambda: gateway.send(api.GetValue(row_id=1, which="key", column="id", offset=0, node=B)),
+            "data_aside": lambda: gateway.send(api.ListArchives(node=B)),
+            "data_aside_delete": lambda: gateway.send(api.DeleteArchive(name="x", node=B)),
         }[verb]
 
     good = [
         ("data_quarantine", PAGE),
         ("data_row", ROW),
-        ("data_look", {"verify": {**COMPARED, "result": RESULT}}),
+        ("data_look", {"quarantined": 0, "verify": {**COMPARED, "result": RESULT}}),
         ("data_verify", {**COMPARED, "progress": STEP}),
         ("data_discard", {"discarded": 1}),
         ("data_value", {"text": "x", "length": 5}),
-        ("data_swept", SWEPT),
-        ("data_aside", ASIDE),
-        ("data_aside_delete", ASIDE["sets"][0]),
+        ("data_swept", IDLE_BULK_STATE),
+        ("data_aside", ARCHIVES),
+        ("data_aside_delete", ARCHIVES["sets"][0]),
     ]
     for verb, answer in good:
-        assert told(verb, answer)()
+        assert prepare_request(verb, answer)()
     bad: list[tuple[str, Any]] = [(verb, answer) for verb, _good in good for answer in ({}, {"rows": 5})]
     bad += [("data_row", {**ROW, name: value}) for name in ROW for value in ([1], 1.5, {"id": 5})]
     bad += [
         ("data_quarantine", {**PAGE, "rows": [{**ROW, "new_row": {"id": 7}}]}),
         ("data_quarantine", {**PAGE, "after": "1"}),
-        ("data_swept", {**SWEPT, "reasons": ["x"]}),
-        ("data_swept", {**SWEPT, "left_s": "soon"}),
-        ("data_aside", {**ASIDE, "sets": [5]}),
-        ("data_aside_delete", {**ASIDE["sets"][0], "listed": [{"table": 5}]}),
-        ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{}]}}}),
-        ("data_look", {"verify": {**COMPARED, "result": {**RESULT, "tables": [{**TABLE, "differing": [5]}]}}}),
-        ("data_look", {"verify": {**COMPARED, "progress": {**STEP, "left_s": "soon"}}}),
+        ("data_swept", {**IDLE_BULK_STATE, "reasons": ["x"]}),
+        ("data_swept", {**IDLE_BULK_STATE, "left_s": "soon"}),
+        ("data_aside", {**ARCHIVES, "sets": [5]}),
+        ("data_aside_delete", {**ARCHIVES["sets"][0], "listed": [{"table": 5}]}),
+        ("data_look", {"quarantined": 0, "verify": {**COMPARED, "result": {**RESULT, "tables": [{}]}}}),
+        (
+            "data_look",
+            {"quarantined": 0, "verify": {**COMPARED, "result": {**RESULT, "tables": [{**TABLE, "differing": [5]}]}}},
+        ),
+        ("data_look", {"quarantined": 0, "verify": {**COMPARED, "progress": {**STEP, "left_s": "soon"}}}),
     ]
     if not whole:
         bad += [
@@ -517,27 +571,45 @@ def test_what_a_broken_gateway_answers_breaks_no_page(two: Two, whole: bool) -> 
         ]
     for verb, answer in bad:
         with pytest.raises(RequestRefused, match="cannot be read"):
-            told(verb, answer)()
+            prepare_request(verb, answer)()
 
 
 @pytest.mark.parametrize("result", [[], None, "x", 5])
-def test_an_answer_without_an_object_is_none(result: object) -> None:
+def test_result_that_is_no_object_is_refused(result: object) -> None:
     with pytest.raises(ValueError, match="no answer"):
         result_from_dict({"ok": True, "result": result})
 
 
-def test_the_comparison_runs_on_the_passive_gateway(two: Two) -> None:
-    assert two.verbs[A].verify()["under_way"]
-    assert two.verbs[B].verify()["under_way"]
-    assert two.done(A) == []
-    assert two.done(B) == ["verify", "verify"]
-    assert two.verbs[A].verified()["is"] == two.verbs[B].verified()["is"] == id(two.link[B])
+def test_the_comparison_runs_on_the_passive_gateway(pair: Pair) -> None:
+    assert pair[A].send(api.StartComparison())["under_way"]
+    assert pair[B].send(api.StartComparison())["under_way"]
+    assert pair[A].worker_verbs() == []
+    assert pair[B].worker_verbs() == ["verify", "verify"]
+    assert pair[A].send(api.GetComparison())["is"] == pair[B].send(api.GetComparison())["is"] == id(pair[B].worker)
 
 
-def test_news_are_recorded_once(two: Two) -> None:
-    admin = two.admin[B]
-    admin.record_events()
-    two.link[B].waiting = 5
-    admin.record_events()
-    admin.record_events()
-    assert [kind for _node, kind, *_rest in two.events] == ["quarantined"]
+def test_new_quarantined_changes_are_recorded_once(pair: Pair) -> None:
+    comparison = pair[B].parts[ComparisonManager]
+    comparison.record_events()
+    pair[B].worker.waiting = 5
+    comparison.record_events()
+    comparison.record_events()
+    assert [kind for _node, kind, *_rest in pair.events] == ["quarantined"]
+
+
+def test_gateway_without_database_refuses_requests(pair: Pair) -> None:
+    with pytest.raises(RequestRefused, match="not shared"):
+        Gateway(pair, A, waiting=0, has_database=False).send(api.ListChanges())
+
+
+def test_unshared_database_refuses_requests(pair: Pair) -> None:
+    pair[A].worker.shared = False
+    for request in (api.ListChanges(node=B), api.StartComparison()):
+        with pytest.raises(RequestRefused, match="not shared"):
+            pair[A].send(request)
+
+
+@pytest.mark.parametrize("holder", [A, B])
+def test_active_replicator_is_told_which_quarantine_holds_the_change(pair: Pair, holder: str) -> None:
+    pair[A].send(api.ReapplyChange(row_id=7, node=holder))
+    assert dict(pair[A].worker.requests)["make"]["there"] is (holder == B)

@@ -21,23 +21,23 @@ def scope_of(declared: Shared) -> Scope:
 
 
 @pytest.mark.parametrize("column", ["password", "PasswordHash", "wifi_psk", "userPIN", "api_key", "reset_code", "pw"])
-def test_secret_columns(column: str) -> None:
+def test_secret_column_is_recognised(column: str) -> None:
     assert label.is_secret(column)
 
 
 @pytest.mark.parametrize("column", ["code", "key", "passport", "shipping", "keyword", "name"])
-def test_other_columns(column: str) -> None:
+def test_ordinary_column_is_not_secret(column: str) -> None:
     assert not label.is_secret(column)
 
 
 def test_a_secret_in_the_key_is_left_out() -> None:
     key: dict[str, str | None] = {"user": "ann", "password": "x"}
-    assert label.choose((), None, key, []) == "ann"
-    assert label.name_of({"table_name": "account", "key": key}) == "account ann"
+    assert label.choose_label((), None, key, []) == "ann"
+    assert label.format_change_name({"table_name": "account", "key": key}) == "account ann"
 
 
 def test_the_newest_values_are_used_and_shortened() -> None:
-    chosen = label.choose(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
+    chosen = label.choose_label(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
     assert chosen == "x" * (label.MAX_LABEL_LENGTH - 1) + "…"
 
 
