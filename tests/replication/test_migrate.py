@@ -127,10 +127,10 @@ def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form
     gateways, _ = form()
     b = gateways.b
     ticket = "1" * 32
-    b.migrations.step("begin", ticket, False)
+    b.run_step("begin", ticket)
     session = b.connect(application_name=SESSION_NAME + ticket)
     session.execute(DOUBLE)
-    assert b.migrations.step("end", ticket, False)["changed"] is False
+    assert b.run_step("end", ticket)["changed"] is False
     with pytest.raises(psycopg.OperationalError):
         session.commit()
     with b.connect(application_name=SESSION_NAME + ticket) as late, pytest.raises(psycopg.Error, match="given up"):
