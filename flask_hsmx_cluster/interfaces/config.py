@@ -51,8 +51,8 @@ def without(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[Netwo
 
 def read_interfaces(data: object) -> tuple[NetworkInterface, ...]:
     """Read interfaces in canonical form: sorted, and without empty entries."""
-    found = []
+    entries = []
     for row in read(list[Json], data):
         addresses = {node: own for node, own in sorted(read(Json, row.get("addresses")).items()) if own}
-        found.append(read(NetworkInterface, {**row, "addresses": addresses}))
-    return tuple(sorted((entry for entry in found if entry.addresses), key=lambda entry: entry.port))
+        entries.append(read(NetworkInterface, {**row, "addresses": addresses}))
+    return tuple(sorted((entry for entry in entries if entry.addresses), key=lambda entry: entry.port))

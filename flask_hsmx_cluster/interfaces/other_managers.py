@@ -102,24 +102,24 @@ def find_managers(
     :param links: ports of links between the gateways, by name, with their indices.
     :param ends: the links' addresses; only ports whose files list one of them are looked at.
     """
-    lists = {name: _listed(root, patterns, addresses) for name, patterns in _LISTS.items()}
-    running = _running(root)
-    seen = _first_processs_ports(root)
-    ports = {name: index for name, index in ports.items() if name in seen}
-    links = {name: index for name, index in links.items() if name in seen}
-    found = []
+    lists = {name: _find_listed_addresses(root, patterns, addresses) for name, patterns in _LISTS.items()}
+    running = _running_daemons(root)
+    init_ports = _ports_of_init(root)
+    ports = {name: index for name, index in ports.items() if name in init_ports}
+    links = {name: index for name, index in links.items() if name in init_ports}
+    managers = []
     if "systemd-networkd" in running:
         managed = {name: file for name, index in ports.items() if (file := _networkd_file(root, index)) is not None}
-        removes = tuple(name for name, file in managed.items() if not _keeps(root, file))
-        routes = _word(_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
-        found.append(
+        removes = tuple(name for name, file in managed.items() if not _keeps_foreign_addresses(root, file))
+        routes = _read_option(_config_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
+        managers.append(
             OtherManager(
                 "systemd-networkd",
                 tuple(managed),
                 removes,
                 bool(removes) and routes,
                 lists.pop("systemd-networkd"),
-                tuple(name for name, index in links.items() if _networkd_waits(root, index, ends)),
+                tuple(name for name, index in links.items() if _networkd_needs_carrier(root, index, ends)),
             )
         )
     if "NetworkManager" in running:
@@ -129,45 +129,45 @@ def find_managers(
             if _ignores_carrier(root)
             else tuple(name for name, index in links.items() if _network_manager_has(root, index))
         )
-        found.append(
+        managers.append(
             OtherManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
         )
-    there = {name for name, patterns in _LISTS.items() if any(True for _ in _files(root, patterns))}
-    found += [
+    installed = {name for name, patterns in _LISTS.items() if any(True for _ in _find_files(root, patterns))}
+    managers += [
         OtherManager(name, lists=listed)
         for name, listed in lists.items()
-        if name in there and (listed or name == "netplan")
+        if name in installed and (listed or name == "netplan")
     ]
-    return found
+    return managers
 
 
-def _running(root: Path) -> set[str]:
+def _running_daemons(root: Path) -> set[str]:
     """Return which daemons run. Their processes are seen where /proc hides none; else their control groups are."""
-    found = set()
-    for entry in islice(_entries(root / "proc"), MAX_PROCESSES):
-        if entry.name.isdecimal() and (daemon := _DAEMONS.get(_text(f"{entry.path}/comm").strip())):
-            found.add(daemon)
-    for daemon in set(_DAEMONS.values()) - found:
-        if _text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip():
-            found.add(daemon)
-    return found
+    names = set()
+    for entry in islice(_list_directory(root / "proc"), MAX_PROCESSES):
+        if entry.name.isdecimal() and (daemon := _DAEMONS.get(_read_text(f"{entry.path}/comm").strip())):
+            names.add(daemon)
+    for daemon in set(_DAEMONS.values()) - names:
+        if _read_text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip():
+            names.add(daemon)
+    return names
 
 
-def _first_processs_ports(root: Path) -> set[str]:
+def _ports_of_init(root: Path) -> set[str]:
     """Return the ports of PID 1. The daemons do not manage other network namespaces."""
-    lines = _text(root / "proc/1/net/dev").splitlines()
+    lines = _read_text(root / "proc/1/net/dev").splitlines()
     return {line.partition(":")[0].strip() for line in lines if ":" in line}
 
 
 def _networkd_file(root: Path, index: int) -> str | None:
     """Return by which file networkd manages a port; None if it does not."""
-    words = dict(_pairs(_text(root / f"run/systemd/netif/links/{index}")))
-    return None if words.get("ADMIN_STATE", "") in _NOT_MANAGED else words.get("NETWORK_FILE", "")
+    link_state = dict(_parse_assignments(_read_text(root / f"run/systemd/netif/links/{index}")))
+    return None if link_state.get("ADMIN_STATE", "") in _NOT_MANAGED else link_state.get("NETWORK_FILE", "")
 
 
-def _keeps(root: Path, file: str) -> bool:
+def _keeps_foreign_addresses(root: Path, file: str) -> bool:
     """Return whether networkd leaves addresses alone that it has not set, on ports of this file."""
-    return _word(_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
+    return _read_option(_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
 
 
 def _network_file(root: Path, file: str) -> list[str]:
@@ -175,39 +175,42 @@ def _network_file(root: Path, file: str) -> list[str]:
     path = Path(file)
     if path.parent.name != "network" or path.parent.parent.name != "systemd" or path.suffix != ".network":
         return []
-    main = "" if ".." in path.parts else _text(root / file.lstrip("/"))
-    return [main, *_parts(root, f"network/{path.name}")[1:]]
+    main = "" if ".." in path.parts else _read_text(root / file.lstrip("/"))
+    return [main, *_config_parts(root, f"network/{path.name}")[1:]]
 
 
-def _networkd_waits(root: Path, index: int, ends: Collection[str]) -> bool:
+def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bool:
     """Return whether networkd sets a link's address only with a carrier, or lets the boot wait for that."""
     texts = _network_file(root, _networkd_file(root, index) or "")
     if not _addresses_in("\n".join(texts), {ip_address(end): end for end in ends}):
         return False
-    early = _word(texts, "Network", "ConfigureWithoutCarrier") in _TRUE
-    keeps = _word(texts, "Network", "IgnoreCarrierLoss") not in _FALSE
-    return not (early and keeps and _word(texts, "Link", "RequiredForOnline") in {*_FALSE, "no-carrier"})
+    early = _read_option(texts, "Network", "ConfigureWithoutCarrier") in _TRUE
+    keeps = _read_option(texts, "Network", "IgnoreCarrierLoss") not in _FALSE
+    return not (early and keeps and _read_option(texts, "Link", "RequiredForOnline") in {*_FALSE, "no-carrier"})
 
 
 def _ignores_carrier(root: Path) -> bool:
     """Return whether NetworkManager is configured to keep addresses without a carrier."""
     patterns = (f"{folder}/NetworkManager/conf.d/*.conf" for folder in ("usr/lib", "run", "etc"))
-    texts = [_text(root / "etc/NetworkManager/NetworkManager.conf"), *map(_text, _files(root, [*patterns]))]
+    texts = [
+        _read_text(root / "etc/NetworkManager/NetworkManager.conf"),
+        *map(_read_text, _find_files(root, [*patterns])),
+    ]
     return any(re.search(r"^\s*ignore-carrier\s*=\s*(?!no|false|0)\S", text, re.MULTILINE) for text in texts)
 
 
-def _parts(root: Path, name: str) -> list[str]:
+def _config_parts(root: Path, name: str) -> list[str]:
     """Return a networkd file and its drop-ins in the order applied. For equal names the first directory wins."""
-    main = next((text for folder in _NETWORKD_DIRECTORIES if (text := _text(root / folder / name))), "")
+    main = next((text for folder in _NETWORKD_DIRECTORIES if (text := _read_text(root / folder / name))), "")
     parts: dict[str, Path] = {}
     for folder in reversed(_NETWORKD_DIRECTORIES):
-        parts |= {path.name: path for path in _files(root, (f"{folder}/{name}.d/*.conf",))}
-    return [main, *(_text(parts[key]) for key in sorted(parts))]
+        parts |= {path.name: path for path in _find_files(root, (f"{folder}/{name}.d/*.conf",))}
+    return [main, *(_read_text(parts[key]) for key in sorted(parts))]
 
 
-def _word(texts: Sequence[str], section: str, key: str) -> str:
+def _read_option(texts: Sequence[str], section: str, key: str) -> str:
     """Return a setting's value in lower case: the last one counts."""
-    found = ""
+    value = ""
     within = ""
     for text in texts:
         for line in text.splitlines():
@@ -215,29 +218,29 @@ def _word(texts: Sequence[str], section: str, key: str) -> str:
             if line.startswith("["):
                 within = line.strip("[]")
             elif within == section and line.partition("=")[0].strip() == key:
-                found = line.partition("=")[2].strip().lower()
-    return found
+                value = line.partition("=")[2].strip().lower()
+    return value
 
 
 def _network_manager_has(root: Path, index: int) -> bool:
-    return _word([_text(root / f"run/NetworkManager/devices/{index}")], "device", "managed") in _TRUE
+    return _read_option([_read_text(root / f"run/NetworkManager/devices/{index}")], "device", "managed") in _TRUE
 
 
-def _listed(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
+def _find_listed_addresses(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
     """Return the addresses that occur in the files, in any notation."""
     wanted = {ip_address(address): address for address in addresses}
-    found: dict[str, None] = {}
-    left = MAX_SEARCHED
-    for path in _files(root, patterns):
-        text = _text(path)[:left]
-        left -= len(text)
-        found |= dict.fromkeys(_addresses_in(text, wanted))
-    return tuple(found)
+    listed: dict[str, None] = {}
+    budget = MAX_SEARCHED
+    for path in _find_files(root, patterns):
+        text = _read_text(path)[:budget]
+        budget -= len(text)
+        listed |= dict.fromkeys(_addresses_in(text, wanted))
+    return tuple(listed)
 
 
 def _addresses_in(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
     """Return the addresses that occur in a text, in the notation of ``wanted``."""
-    found: dict[str, None] = {}
+    addresses: dict[str, None] = {}
     for line in text.splitlines():
         for word in _ADDRESS.findall(line.partition("#")[0]):
             try:
@@ -245,24 +248,24 @@ def _addresses_in(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) ->
             except ValueError:
                 continue
             if address is not None:
-                found[address] = None
-    return found
+                addresses[address] = None
+    return addresses
 
 
-def _pairs(text: str) -> Iterator[tuple[str, str]]:
+def _parse_assignments(text: str) -> Iterator[tuple[str, str]]:
     for line in text.splitlines():
         key, _, value = line.partition("=")
         yield key.strip(), value.strip()
 
 
-def _files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
+def _find_files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
     for pattern in patterns:
         folder, _, name = pattern.rpartition("/")
-        entries = sorted(map(Path, islice(_entries(root / folder), MAX_FILES)))
+        entries = sorted(map(Path, islice(_list_directory(root / folder), MAX_FILES)))
         yield from (path for path in entries if path.match(name))
 
 
-def _entries(folder: Path) -> Iterator[os.DirEntry[str]]:
+def _list_directory(folder: Path) -> Iterator[os.DirEntry[str]]:
     try:
         with os.scandir(folder) as entries:
             yield from entries
@@ -270,7 +273,7 @@ def _entries(folder: Path) -> Iterator[os.DirEntry[str]]:
         return
 
 
-def _text(path: Path | str) -> str:
+def _read_text(path: Path | str) -> str:
     """Return the beginning of a regular file; "" for anything else, so that no pipe or device is waited for."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
@@ -311,7 +314,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
     """
     for manager in managers:
         if manager.removes:
-            named = {"name": manager.name, "ports": _few(manager.removes)}
+            named = {"name": manager.name, "ports": _join_first_few(manager.removes)}
             text = (
                 Sentence("%(name)s manages %(ports)s and removes addresses and routes that it has not set.", **named)
                 if routes and manager.removes_routes
@@ -327,7 +330,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
                     "%(name)s waits for a carrier on %(needs_carrier)s. If the other gateway is off, "
                     "this gateway takes minutes to boot.",
                     name=manager.name,
-                    needs_carrier=_few(manager.needs_carrier),
+                    needs_carrier=_join_first_few(manager.needs_carrier),
                 ),
                 _CARRIER_REMEDIES.get(manager.name, _IGNORE_CARRIER),
                 blocking=False,
@@ -338,7 +341,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
                 Sentence(
                     "The files of %(name)s list %(lists)s. After a boot, both gateways would have that address.",
                     name=manager.name,
-                    lists=_few(manager.lists),
+                    lists=_join_first_few(manager.lists),
                 ),
                 Sentence("Remove it from these files on both gateways. The cluster sets it on the active gateway."),
                 "virtual_ips.0.address",
@@ -364,14 +367,14 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
 def in_words(manager: OtherManager) -> str:
     """Return what a program does with the shared ports."""
     if manager.removes:
-        return f"{manager.name} manages {_few(manager.removes)}, and takes foreign addresses away"
+        return f"{manager.name} manages {_join_first_few(manager.removes)}, and takes foreign addresses away"
     if manager.lists:
-        return f"{manager.name} lists {_few(manager.lists)}"
+        return f"{manager.name} lists {_join_first_few(manager.lists)}"
     if manager.managed:
-        return f"{manager.name} manages {_few(manager.managed)}, and leaves foreign addresses"
+        return f"{manager.name} manages {_join_first_few(manager.managed)}, and leaves foreign addresses"
     return f"{manager.name} leaves the shared ports alone"
 
 
-def _few(names: Sequence[str]) -> str:
+def _join_first_few(names: Sequence[str]) -> str:
     first = ", ".join(names[:3])
     return Sentence("%(names)s and %(n)s more", names=first, n=len(names) - 3) if len(names) > 3 else first

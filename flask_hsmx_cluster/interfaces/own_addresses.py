@@ -34,7 +34,7 @@ from ..sentence import Sentence
 from ..settings.addressing import address_fault
 from ..values import Interface
 
-_GONE = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
+_ALREADY_GONE_ERRORS = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 log = logging.getLogger(__name__)
 FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
@@ -43,7 +43,7 @@ MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
 #: Polling period while waiting for the firmware, s.
-LOOK_INTERVAL_S = 0.05
+POLL_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
 #: Takes kind, severity, text and evidence of an event.
 Record = Callable[[str, str, str, Sequence[str]], None]
@@ -60,29 +60,33 @@ class KernelAddressSetter:
 
         :raises NetworkError: the kernel did not answer.
         """
-        return {name: _permanent(port) for name, port in self._ports().items()}
+        return {name: _permanent_addresses(port) for name, port in self._ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
         """Set an address; it outlives others of its subnet (hard case ``expiry``).
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
-        found = self._port(port)
+        kernel_port = self._port(port)
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
         # The kernel cannot hold one IPv6 address with two prefix lengths.
-        twins = [held for held in _permanent(found) if held.version == 6 and held.ip == address.ip and held != address]
-        self._send([_message(found, twin, RTM_DELADDR) for twin in twins], _GONE)
-        self._send([_message(found, address, RTM_NEWADDR)])
+        twins = [
+            other
+            for other in _permanent_addresses(kernel_port)
+            if other.version == 6 and other.ip == address.ip and other != address
+        ]
+        self._send([_build_message(kernel_port, twin, RTM_DELADDR) for twin in twins], _ALREADY_GONE_ERRORS)
+        self._send([_build_message(kernel_port, address, RTM_NEWADDR)])
 
     def remove(self, port: str, address: Interface) -> None:
         """Remove an address; one that is not there is no failure.
 
         :raises NetworkError: the kernel refused.
         """
-        found = self._ports().get(port)
-        if found is not None:
+        kernel_port = self._ports().get(port)
+        if kernel_port is not None:
             write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
-            self._send([_message(found, address, RTM_DELADDR)], _GONE)
+            self._send([_build_message(kernel_port, address, RTM_DELADDR)], _ALREADY_GONE_ERRORS)
 
     def _port(self, name: str) -> Port:
         try:
@@ -111,11 +115,13 @@ class KernelAddressSetter:
             requests.close()
 
 
-def _permanent(port: Port) -> tuple[Interface, ...]:
-    return tuple(held.interface for held in port.addresses if held.valid_s is None and not held.interface.is_link_local)
+def _permanent_addresses(port: Port) -> tuple[Interface, ...]:
+    return tuple(
+        entry.interface for entry in port.addresses if entry.valid_s is None and not entry.interface.is_link_local
+    )
 
 
-def _message(port: Port, address: Interface, kind: int) -> bytearray:
+def _build_message(port: Port, address: Interface, kind: int) -> bytearray:
     message = AddressMessage()
     message["family"] = socket.AF_INET if address.version == 4 else socket.AF_INET6
     message["prefixlen"] = address.network.prefixlen
@@ -162,8 +168,8 @@ class OwnAddresses:
         self.record = record
         self._by_host = by_host
         self._setter = setter or KernelAddressSetter()
-        self._statement = _read(self._path)
-        self._trouble = ""
+        self._wanted_state = _read_file(self._path)
+        self._last_failure = ""
 
     @contextmanager
     def change(self, wanted: Addresses) -> Iterator[None]:
@@ -174,19 +180,19 @@ class OwnAddresses:
         :raises NetworkError: the kernel refused a new address.
         :raises ConfigError: the firmware is to set them, and they cannot be written down for it.
         """
-        if not self._differs(wanted):
+        if not self._has_changed(wanted):
             yield
             return
-        former = self._statement
+        former = self._wanted_state
         before = self._setter.present()
-        statement = self._next(wanted, before)
-        added = self._begin(statement, before)
+        wanted_state = self._next_state(wanted, before)
+        added = self._begin(wanted_state, before)
         try:
             yield
         except BaseException:
             self._roll_back(former, added, before)
             raise
-        self._finish(statement)
+        self._finish(wanted_state)
         self.record(
             "own_addresses",
             "info",
@@ -208,7 +214,7 @@ class OwnAddresses:
             if wanted is None:
                 self.leave()
                 return "not in a cluster"
-            if self._differs(wanted):  # a change was interrupted
+            if self._has_changed(wanted):  # a change was interrupted
                 with self.change(wanted):
                     return "stated again"
             return "nothing to do" if self._by_host or not wanted else self._reconcile()
@@ -217,18 +223,18 @@ class OwnAddresses:
 
     def leave(self) -> None:
         """Note that this gateway is in no cluster any more. Its addresses stay as they are."""
-        if self._statement.in_cluster:
-            self._keep(replace(self._statement, in_cluster=False))
+        if self._wanted_state.in_cluster:
+            self._save_state(replace(self._wanted_state, in_cluster=False))
 
     # -- steps ------------------------------------------------------------------------------------------------
 
-    def _differs(self, wanted: Addresses) -> bool:
-        """Return whether the wanted addresses have changed. A first statement without ports is no change."""
-        return wanted != self._statement.ports if self._statement.in_cluster else bool(wanted)
+    def _has_changed(self, wanted: Addresses) -> bool:
+        """Return whether the wanted addresses have changed. A first state without ports is no change."""
+        return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
 
-    def _next(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
-        """Return the next statement. It remembers each port's earlier addresses."""
-        former = self._statement if self._statement.in_cluster else WantedAddresses()
+    def _next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
+        """Return the next state. It remembers each port's earlier addresses."""
+        former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
         replaced = {
             port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MAX_REPLACED:]
             if port in former.replaced
@@ -237,26 +243,26 @@ class OwnAddresses:
         }
         return WantedAddresses(True, wanted, replaced)
 
-    def _begin(self, statement: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
+    def _begin(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
         """Add the new addresses, or let the host add them. Return those added here."""
         if self._by_host:
-            self._keep(statement)
-            self._wait_for_host(statement)
+            self._save_state(wanted_state)
+            self._wait_for_host(wanted_state)
             return []
         added: list[tuple[str, Interface]] = []
         try:
-            for port, address in _missing(statement, before):
+            for port, address in _addresses_to_add(wanted_state, before):
                 added.append((port, address))
                 self._setter.add(port, address)
         except BaseException:
-            self._roll_back(self._statement, added, before)
+            self._roll_back(self._wanted_state, added, before)
             raise
         return added
 
     def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
         """Remove what was set. It may have replaced the same IPv6 address with another prefix length."""
         if self._by_host:
-            self._keep(former)
+            self._save_state(former)
         for port, address in added:
             with suppress(NetworkError):
                 self._setter.remove(port, address)
@@ -265,23 +271,23 @@ class OwnAddresses:
                     with suppress(NetworkError):
                         self._setter.add(port, twin)
 
-    def _finish(self, statement: WantedAddresses) -> None:
-        """Save the statement and remove the replaced addresses. It is too late for a rollback."""
+    def _finish(self, wanted_state: WantedAddresses) -> None:
+        """Save the state and remove the replaced addresses. It is too late for a rollback."""
         if self._by_host:
             return
-        self._statement = statement
+        self._wanted_state = wanted_state
         try:
-            self._keep(statement)
-            for port, address in _replaced(self._statement, self._setter.present()):
+            self._save_state(wanted_state)
+            for port, address in _addresses_to_remove(self._wanted_state, self._setter.present()):
                 self._setter.remove(port, address)
-        except ClusterError as error:  # the next start derives an unsaved statement from the settings
+        except ClusterError as error:  # the next start derives an unsaved state from the settings
             self._report_failure(error.message)
 
     def _reconcile(self) -> str:
-        statement = self._statement
+        wanted_state = self._wanted_state
         present = self._setter.present()
-        missing = _missing(statement, present)
-        replaced = _replaced(statement, present)
+        missing = _addresses_to_add(wanted_state, present)
+        replaced = _addresses_to_remove(wanted_state, present)
         for port, address in missing:
             self._setter.add(port, address)
         for port, address in replaced:
@@ -300,59 +306,61 @@ class OwnAddresses:
                     for port, address in replaced
                 ],
             )
-        if absent := sorted(statement.ports.keys() - present.keys()):
+        if absent := sorted(wanted_state.ports.keys() - present.keys()):
             return self._report_failure(Sentence("This gateway has no interface %(name)s.", name=", ".join(absent)))
-        self._trouble = ""
+        self._last_failure = ""
         return "set again" if missing or replaced else "in place"
 
     def _report_failure(self, text: str) -> str:
-        if text != self._trouble:
+        if text != self._last_failure:
             self.record(
                 "own_addresses_failed",
                 "warning",
                 Sentence("Not all of this gateway's own addresses could be set."),
                 [text],
             )
-        self._trouble = text
+        self._last_failure = text
         return f"waits: {text}"
 
-    def _wait_for_host(self, statement: WantedAddresses) -> None:
+    def _wait_for_host(self, wanted_state: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
-        while _missing(statement, self._setter.present()) and time.monotonic() < until:
-            time.sleep(LOOK_INTERVAL_S)
+        while _addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
+            time.sleep(POLL_INTERVAL_S)
 
-    def _keep(self, statement: WantedAddresses) -> None:
-        _write(self._path, statement)
-        self._statement = statement
+    def _save_state(self, wanted_state: WantedAddresses) -> None:
+        _write_file(self._path, wanted_state)
+        self._wanted_state = wanted_state
 
 
-def _missing(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to add. Missing ports are skipped: they may appear later."""
     return [
         (port, address)
-        for port, addresses in statement.ports.items()
+        for port, addresses in wanted_state.ports.items()
         if port in present
         for address in addresses
         if address not in present[port]
     ]
 
 
-def _replaced(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+def _addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to remove."""
     return [
         (port, address)
-        for port, addresses in statement.ports.items()
+        for port, addresses in wanted_state.ports.items()
         for address in present.get(port, ())
-        if address in statement.replaced.get(port, ()) and address not in addresses
+        if address in wanted_state.replaced.get(port, ()) and address not in addresses
     ]
 
 
-def _read(path: Path) -> WantedAddresses:
-    """Read the statement; an empty one if the file is missing or unreadable."""
+def _read_file(path: Path) -> WantedAddresses:
+    """Read the wanted addresses; none if the file is missing or unreadable."""
     try:
-        with open(path, "rb", opener=_without_waiting) as file:
+        with open(path, "rb", opener=_open_nonblocking) as file:
             data = json.loads(file.read(MAX_FILE) or b"")
-        return WantedAddresses(data["in_cluster"] is True, _addresses(data["ports"]), _addresses(data["replaced"]))
+        return WantedAddresses(
+            data["in_cluster"] is True, _parse_addresses(data["ports"]), _parse_addresses(data["replaced"])
+        )
     except FileNotFoundError:
         return WantedAddresses()
     except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
@@ -360,22 +368,26 @@ def _read(path: Path) -> WantedAddresses:
         return WantedAddresses()
 
 
-def _without_waiting(path: str, flags: int) -> int:
+def _open_nonblocking(path: str, flags: int) -> int:
     """Open a file; a pipe in its place is not waited for."""
     return os.open(path, flags | os.O_NONBLOCK)
 
 
-def _addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface, ...]]:
+def _parse_addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface, ...]]:
     return {str(port): tuple(ip_interface(item) for item in items) for port, items in data.items()}
 
 
-def _write(path: Path, statement: WantedAddresses) -> None:
-    """Write the statement atomically, readable by the group of the control socket."""
+def _write_file(path: Path, wanted_state: WantedAddresses) -> None:
+    """Write the wanted addresses atomically, readable by the group of the control socket."""
 
-    def plain(addresses: Addresses) -> dict[str, list[str]]:
+    def as_texts(addresses: Addresses) -> dict[str, list[str]]:
         return {port: list(map(str, of_port)) for port, of_port in addresses.items()}
 
-    data = {"in_cluster": statement.in_cluster, "ports": plain(statement.ports), "replaced": plain(statement.replaced)}
+    data = {
+        "in_cluster": wanted_state.in_cluster,
+        "ports": as_texts(wanted_state.ports),
+        "replaced": as_texts(wanted_state.replaced),
+    }
     try:
         group = path.parent.stat().st_gid
         if os.geteuid() != 0 and group not in (os.getegid(), *os.getgroups()):

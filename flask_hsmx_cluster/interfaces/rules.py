@@ -17,12 +17,12 @@ from .config import MAX_INTERFACES, NetworkInterface, stated
 _UNKNOWN = Sentence("an unknown gateway")
 
 
-def overlaid(settings: Settings, known: KnownPorts) -> KnownPorts:
+def with_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
     """Return the ports that are known, with the own addresses that the settings are about to give them."""
-    return {node: _as_stated(ports, stated(settings.interfaces, node)) for node, ports in known.items()}
+    return {node: _with_addresses(ports, stated(settings.interfaces, node)) for node, ports in known.items()}
 
 
-def _as_stated(ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, PortJson]:
+def _with_addresses(ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, PortJson]:
     return {
         name: {**port, "addresses": [*map(str, wanted[name]), *port.get("leased", ())]} if name in wanted else port
         for name, port in ports.items()
@@ -50,19 +50,19 @@ def _entries(settings: Settings) -> Iterator[tuple[NetworkInterface, str, Interf
     for entry in settings.interfaces:
         for node, addresses in entry.addresses.items():
             for address in addresses:
-                yield entry, node, address, _field(entry.port, node)
+                yield entry, node, address, _field_path(entry.port, node)
 
 
-def _field(port: str, node: str) -> str:
+def _field_path(port: str, node: str) -> str:
     return f"interfaces.{port}.{node}"
 
 
-def _names(settings: Settings) -> dict[str, str]:
+def _node_names(settings: Settings) -> dict[str, str]:
     return {node.node_id: node.name for node in settings.nodes}
 
 
 def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _names(settings)
+    names = _node_names(settings)
     cables = {
         (node, end.port): link.kind
         for link in settings.links
@@ -82,7 +82,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
                 f"interfaces.{entry.port}.",
             )
         for node in entry.addresses:
-            where = _field(entry.port, node)
+            where = _field_path(entry.port, node)
             name = names.get(node, _UNKNOWN)
             if node not in names:
                 yield Finding("interface_node", Sentence("An address belongs to an unknown gateway."), NO_MEMBER, where)
@@ -124,7 +124,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _names(settings)
+    names = _node_names(settings)
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
     shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
@@ -151,15 +151,17 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
                 Sentence("Enter an address that only this gateway has."),
                 where,
             )
-        elif elsewhere := [taken[ip]] if ip in taken else [one for one in places[ip] if one != (node, entry.port)]:
-            other, there = elsewhere[0]
+        elif (
+            elsewhere := [taken[ip]] if ip in taken else [place for place in places[ip] if place != (node, entry.port)]
+        ):
+            other, other_port = elsewhere[0]
             yield Finding(
                 "duplicate",
                 Sentence(
                     "%(ip)s is in use: %(names)s has it on %(there)s.",
                     ip=ip,
                     names=names.get(other, _UNKNOWN),
-                    there=there,
+                    there=other_port,
                 ),
                 Sentence("Enter another address."),
                 where,
@@ -175,24 +177,24 @@ def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
     A mismatch with addresses that the cluster does not manage is only a warning.
     """
-    names = _names(settings)
+    names = _node_names(settings)
     for entry in (entry for entry in settings.interfaces if not entry.apart):
         by_node = {node: _addresses_of(entry, node, known) for node in names}
         for node in entry.addresses:
             others = [address for other in by_node if other != node for address in by_node[other]]
             for address in by_node.get(node, []):
-                beside = [other for other in others if other.version == address.version]
-                if beside and address.network not in [other.network for other in beside]:
+                peer_addresses = [other for other in others if other.version == address.version]
+                if peer_addresses and address.network not in [other.network for other in peer_addresses]:
                     yield Finding(
                         "apart",
                         Sentence(
                             "%(address)s and the other gateway's %(beside)s on %(port)s are in different subnets.",
                             address=address,
-                            beside=beside[0],
+                            beside=peer_addresses[0],
                             port=entry.port,
                         ),
                         Sentence("Correct one of the two addresses, or allow different subnets."),
-                        _field(entry.port, node),
+                        _field_path(entry.port, node),
                         blocking=len(entry.addresses) == len(names),
                     )
 
@@ -209,11 +211,11 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     shared = [(vip.port, vip.address, Sentence("a virtual IP")) for vip in settings.virtual_ips]
     shared += [(network.port, network.address, Sentence("a guest network")) for network in settings.networks]
     nodes = {node for entry in settings.interfaces for node in entry.addresses}
-    beside = {node: NetworkIndex([*shared, *_networks_of(node, settings, known)]) for node in nodes}
+    indexes = {node: NetworkIndex([*shared, *_networks_of(node, settings, known)]) for node in nodes}
     for entry, node, address, where in _entries(settings):
         if address_fault(address):
             continue
-        for port, other, whose in beside[node].overlapping(entry.port, address):
+        for port, other, whose in indexes[node].overlapping(entry.port, address):
             if other.ip != address.ip:
                 yield Finding(
                     "subnet_overlap",

@@ -107,14 +107,14 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     :param ports: the names of this gateway's ports.
     :raises ChecksFailed: names the lines that are wrong.
     """
-    lines = _lines(text)
+    lines = _split_lines(text)
     port = parsing.port(port, ports)
-    headers = _headers(lines)
+    headers = _find_headers(lines)
     alias_list = AliasList()
     header = None
     titles_end = min(headers, default=None)
     if titles_end is None:
-        titles_end = _first_row(lines)
+        titles_end = _find_first_row(lines)
     errors: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):
@@ -126,7 +126,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
             continue
         try:
             if at < titles_end and _is_title(line):
-                title = _title(line, headers.get(titles_end), port, ports)
+                title = _read_title(line, headers.get(titles_end), port, ports)
                 alias_list.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
                 continue
             if header and header.separator:
@@ -134,7 +134,9 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
                 next_row = at + taken
                 parsed, note = header.read(row, ports)
             else:
-                parsed, note = _line(_in_order(line, ports), "" if header and "port" in header.kinds else port, ports)
+                parsed, note = _parse_line(
+                    _reorder_columns(line, ports), "" if header and "port" in header.kinds else port, ports
+                )
             count += int(parsed.last) - int(parsed.first) + 1
             if count > MAX_ALIASES:
                 raise ChecksFailed(
@@ -162,7 +164,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     return alias_list
 
 
-def _lines(text: str) -> list[str]:
+def _split_lines(text: str) -> list[str]:
     if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
         raise _too_long_error()
     for at, line in enumerate(lines):
@@ -171,9 +173,9 @@ def _lines(text: str) -> list[str]:
     return lines
 
 
-def _headers(lines: Sequence[str]) -> dict[int, Header]:
+def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
     """Return the headers by line index. Above the first address only the last one counts: the others are titles."""
-    found: dict[int, Header] = {}
+    headers: dict[int, Header] = {}
     begun = False
     for at, line in enumerate(lines):
         if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, "#;IP;Note" numbers its rows
@@ -182,10 +184,10 @@ def _headers(lines: Sequence[str]) -> dict[int, Header]:
             begun = begun or not _is_title(line)
         elif header := find_header(line):
             if not begun:
-                found = {at: header}
+                headers = {at: header}
             elif len(set(header.kinds) - {""}) > 1:  # else a row that lacks its address, with the note "Alias 3"
-                found[at] = header
-    return found
+                headers[at] = header
+    return headers
 
 
 def _is_title(line: str) -> bool:
@@ -193,13 +195,13 @@ def _is_title(line: str) -> bool:
     return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
-def _first_row(lines: Sequence[str]) -> int:
+def _find_first_row(lines: Sequence[str]) -> int:
     """Return where the rows of a list without a header begin. A mistyped address or a host name is no title."""
     rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
     return next(rows, 0)
 
 
-def _title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
+def _read_title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
     """Return a title, shortened.
 
     :raises ValueError: it names an interface or a prefix length that the rows would not get.
@@ -220,7 +222,7 @@ def _is_ignored(line: str, header: Header | None) -> bool:
     return bool(_IGNORED.fullmatch(line))
 
 
-def _in_order(line: str, ports: Collection[str]) -> str:
+def _reorder_columns(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
     plain = parsing.tidy(line)
     if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
@@ -254,7 +256,7 @@ def _in_order(line: str, ports: Collection[str]) -> str:
     return f"{address}{port} {', '.join(note)}".strip()
 
 
-def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
+def _parse_line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
     """Return the address of a plain line, and its note."""
     listed = line.removeprefix(f"{edit.kind('aliases')} ")
     if listed != line:  # as `network list` prints it
@@ -278,21 +280,21 @@ def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, por
     """Return why a note is ambiguous, or an empty string."""
     if match := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
         return _("Write %(what)s right after the address, and only once.", what=match[0][:40])
-    if second := _second_address(parsed, note):
+    if second := _find_second_address(parsed, note):
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
     if match := _LIKE_A_PIECE.match(note):
         return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=match[0][:40])
     match = _LIKE_A_LENGTH.search(note)
     if match and parsed.prefix is None and (length := int(match[1] or match[2])) <= parsed.first.max_prefixlen:
         return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
-    words = [] if parsed.port else re.findall(r"\w[\w.-]*", note)
-    for name in (parsing.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
+    tokens = [] if parsed.port else re.findall(r"\w[\w.-]*", note)
+    for name in (parsing.port(word, ports) for word in tokens[:2] + tokens[-1:] + re.findall(r"@ ([\w.-]+)", note)):
         if name != (parsed.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
             return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
     return ""
 
 
-def _second_address(parsed: parsing.ParsedAddress, note: str) -> str:
+def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
     """Return an address in a note that may be meant as an alias, or an empty string."""
     while second := parsing.address_in(note):
         before, _second, note = note.partition(second)

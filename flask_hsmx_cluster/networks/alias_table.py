@@ -69,28 +69,28 @@ class Header:
                 by_kind[kind].append(cell)
         if len(by_kind["address"]) != 1:
             raise ValueError(_("A row needs one address; this one has %(n)s.", n=len(by_kind["address"])))
-        written = parsing.parse_address(
+        parsed = parsing.parse_address(
             "-".join(by_kind["address"] + by_kind["last"])
             + "".join(f" /{cell.removeprefix('/')}" for cell in by_kind["prefix"])
         )
         for cell in by_kind["port"]:
-            written = replace(written, port=parsing.port_of(written, cell, ports))
-        beside = self.kinds.index("address") + 1
+            parsed = replace(parsed, port=parsing.port_of(parsed, cell, ports))
+        port_cell = self.kinds.index("address") + 1
         for at, (name, kind, cell) in enumerate(zip(self.names, kinds, row, strict=False)):
             number = cell.removesuffix(".0")
-            doubtful = not kind and written.prefix is None and (at == beside or _LIKE_A_PREFIX.search(name))
-            if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
+            doubtful = not kind and parsed.prefix is None and (at == port_cell or _LIKE_A_PREFIX.search(name))
+            if doubtful and number.isdecimal() and int(number) <= parsed.first.max_prefixlen:
                 raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
-            if not kind and not _LIKE_A_NEIGHBOUR.search(name) and may_end_a_range(written, cell):
+            if not kind and not _LIKE_A_NEIGHBOUR.search(name) and may_end_a_range(parsed, cell):
                 raise ValueError(
                     _("%(cell)s may be the end of a range. Name its column last, or remove it.", cell=cell)
                 )
         for cell in by_kind[""] + by_kind["note"]:
-            if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
+            if parsed.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
-            if not written.port and parsing.port(cell, ports) in ports:
+            if not parsed.port and parsing.port(cell, ports) in ports:
                 raise ValueError(_("%(cell)s is an interface. Put it in a column named interface.", cell=cell))
-        return written, "".join(by_kind["note"])
+        return parsed, "".join(by_kind["note"])
 
 
 def find_header(line: str) -> Header | None:
@@ -102,8 +102,12 @@ def find_header(line: str) -> Header | None:
         return None
     kinds = [_column_kind(name) for name in names]
     if len(names) == 1:  # blanks do not separate columns: the lines below are parsed by content
-        words = [_column_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
-        return Header("", [], words) if kinds == ["address"] or (all(words) and "address" in words) else None
+        column_kinds = [_column_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
+        return (
+            Header("", [], column_kinds)
+            if kinds == ["address"] or (all(column_kinds) and "address" in column_kinds)
+            else None
+        )
     # Notes are short, so only the first of several note columns is used.
     note = kinds.index("note") if "note" in kinds else None
     kinds = ["" if kind == "note" and at != note else kind for at, kind in enumerate(kinds)]
@@ -128,16 +132,16 @@ def is_prefix(cell: str) -> bool:
     return bool(re.fullmatch(rf"/ ?[0-9]+|{parsing.NETMASK}", cell, re.I))
 
 
-def may_end_a_range(written: parsing.ParsedAddress, text: str) -> bool:
+def may_end_a_range(parsed: parsing.ParsedAddress, text: str) -> bool:
     """Return whether a text is an address a little above a single one."""
     try:
         other = ip_address(text)
     except ValueError:
         return False
-    alike = written.first == written.last and other.version == written.first.version
-    return alike and 0 < int(other) - int(written.first) < 256
+    alike = parsed.first == parsed.last and other.version == parsed.first.version
+    return alike and 0 < int(other) - int(parsed.first) < 256
 
 
 def _column_kind(name: str) -> str:
-    found = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
-    return found.lastgroup or "" if found else ""
+    match = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
+    return match.lastgroup or "" if match else ""

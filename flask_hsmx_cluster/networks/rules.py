@@ -77,15 +77,15 @@ def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
 
 
 def _check_counts(settings: Settings) -> Iterator[Finding]:
-    for key, most, words in (
+    for key, limit, label in (
         ("networks", MAX_NETWORKS, Sentence("guest networks")),
         ("aliases", MAX_ALIASES, Sentence("IP aliases")),
         ("routes", MAX_ROUTES, Sentence("routes")),
     ):
-        if len(getattr(settings, key)) > most:
+        if len(getattr(settings, key)) > limit:
             yield Finding(
                 "count",
-                Sentence("There are more than %(most)s %(words)s.", most=most, words=words),
+                Sentence("There are more than %(most)s %(words)s.", most=limit, words=label),
                 Sentence("Remove the extra entries."),
                 key,
             )
@@ -119,8 +119,8 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
                 Sentence("Choose an interface."),
                 f"{where}.port",
             )
-        words = entry.name if isinstance(entry, Network) else entry.note
-        if len(words) > MAX_WORDS or not words.isprintable():
+        label = entry.name if isinstance(entry, Network) else entry.note
+        if len(label) > MAX_WORDS or not label.isprintable():
             yield Finding(
                 "words",
                 Sentence(
@@ -186,13 +186,15 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
     own |= {address.ip for ports in known.values() for port in ports.values() for address in own_addresses(port)}
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
-    seen: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
+    owners: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
     for where, entry in entries(settings):
         address = entry.address.ip
-        if address in seen:
+        if address in owners:
             yield Finding(
                 "duplicate",
-                Sentence("%(address)s is entered twice: it is already %(seen)s.", address=address, seen=seen[address]),
+                Sentence(
+                    "%(address)s is entered twice: it is already %(seen)s.", address=address, seen=owners[address]
+                ),
                 Sentence("Remove one of the two entries."),
                 f"{where}.address",
             )
@@ -203,7 +205,7 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
                 Sentence("Choose a free address, or remove it from that gateway's network settings."),
                 f"{where}.address",
             )
-        seen.setdefault(
+        owners.setdefault(
             address,
             Sentence("a network's gateway address") if isinstance(entry, Network) else Sentence("an IP alias"),
         )
@@ -222,12 +224,12 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
                 others.setdefault((name, _network_of(address)), Sentence("a gateway's own address"))
     others |= {(vip.port, _network_of(vip.address)): Sentence("a virtual IP") for vip in settings.virtual_ips}
     placed = NetworkIndex((port, network, whose) for (port, network), whose in others.items())
-    seen: set[tuple[str, Interface]] = set()
+    checked: set[tuple[str, Interface]] = set()
     for where, entry in entries(settings):
         place = (entry.port, _network_of(entry.address))
-        if place in seen or address_fault(entry.address):
+        if place in checked or address_fault(entry.address):
             continue
-        seen.add(place)
+        checked.add(place)
         for port, network, whose in placed.overlapping(entry.port, entry.address):
             yield Finding(
                 "subnet_overlap",
@@ -311,7 +313,7 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_routes(settings: Settings) -> Iterator[Finding]:
-    seen = set()
+    destinations = set()
     links = {end.address.network for link in settings.links for end in link.ends.values()}
     for at, route in enumerate(settings.routes):
         where = f"routes.{at}"
@@ -337,14 +339,14 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
                 Sentence("Remove the route, or enter a different network. The gateways need no route to each other."),
                 f"{where}.destination",
             )
-        elif target in seen:
+        elif target in destinations:
             yield Finding(
                 "duplicate",
                 Sentence("There are two routes to %(target)s.", target=target),
                 Sentence("Remove one of the two entries."),
                 f"{where}.destination",
             )
-        seen.add(target)
+        destinations.add(target)
         if route.via.version != target.version:
             yield Finding(
                 "via",
@@ -352,8 +354,8 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
                 Sentence("Use IPv4 for both or IPv6 for both."),
                 f"{where}.via",
             )
-        elif (found := router_of(settings, route)) is not None:
-            if fault := address_fault(ip_interface(f"{route.via}/{found[1].network.prefixlen}")):
+        elif (network := router_of(settings, route)) is not None:
+            if fault := address_fault(ip_interface(f"{route.via}/{network[1].network.prefixlen}")):
                 yield Finding(
                     "via",
                     Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),

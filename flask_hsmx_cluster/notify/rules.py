@@ -40,11 +40,11 @@ def check_new(settings: Settings, present: Settings) -> list[Finding]:
     findings = []
     for at, target in enumerate(settings.notify):
         if target.address not in stored and _is_mistyped(_host(target)):
-            findings.append(_bad_server(target, f"{KEY}.{at}.address"))
+            findings.append(_server_finding(target, f"{KEY}.{at}.address"))
         if target.kind == "mail":
             mailboxes = {target.sender: "sender"} | dict.fromkeys(target.recipients, "recipients")
             findings += [
-                _bad_mailbox(address, key, f"{KEY}.{at}")
+                _mailbox_finding(address, key, f"{KEY}.{at}")
                 for address, key in mailboxes.items()
                 if address not in stored and MAILBOX.fullmatch(address) and _TYPO.search(address)
             ]
@@ -139,7 +139,7 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
         )
         return
     if not _host(target):
-        yield _bad_server(target, f"{where}.address")
+        yield _server_finding(target, f"{where}.address")
     if target.fingerprint and not FINGERPRINT.fullmatch(target.fingerprint):
         yield Finding(
             "fingerprint",
@@ -171,7 +171,7 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
 
 def _check_mail(where: str, target: Target) -> Iterator[Finding]:
     if not MAILBOX.fullmatch(target.sender):
-        yield _bad_mailbox(target.sender, "sender", where)
+        yield _mailbox_finding(target.sender, "sender", where)
     if not target.recipients:
         yield Finding(
             "recipients",
@@ -181,7 +181,7 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
     for recipient in target.recipients:
         if not MAILBOX.fullmatch(recipient):
-            yield _bad_mailbox(recipient, "recipients", where)
+            yield _mailbox_finding(recipient, "recipients", where)
     if target.user and target.security == "none":
         yield Finding(
             "security",
@@ -191,7 +191,7 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
 
 
-def _bad_server(target: Target, field: str) -> Finding:
+def _server_finding(target: Target, field: str) -> Finding:
     if target.kind == "webhook":  # not quoted: it may hold a token, and findings get into events and logs
         remedy = Sentence(
             "Paste the whole URL, without spaces or a user name. After a #, only a format may follow: %(formats)s.",
@@ -204,7 +204,7 @@ def _bad_server(target: Target, field: str) -> Finding:
     return Finding("address", text, _EXAMPLES[target.kind], field)
 
 
-def _bad_mailbox(address: str, key: str, where: str) -> Finding:
+def _mailbox_finding(address: str, key: str, where: str) -> Finding:
     text = Sentence("%(sender)s is not a valid e-mail address.", sender=f"{address!r:.80}")
     if key == "sender":
         return Finding("sender", text, Sentence("For example gateway@example.com."), f"{where}.sender")

@@ -30,7 +30,7 @@ from ..settings.preflight import Facts as Facts
 from ..settings.preflight import Report as Report
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
-CLOCK_DIFFERENCE_S = 5.0
+MAX_CLOCK_DIFFERENCE_S = 5.0
 MIN_DISK_FREE = 50 * 1024 * 1024
 #: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
 ECHO_WINDOW_S = 0.6
@@ -54,7 +54,7 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
     """Can the heartbeat port be used on these own addresses?"""
     for address in addresses:
         try:
-            with socket.socket(_family(address), socket.SOCK_DGRAM) as probe:
+            with socket.socket(_address_family(address), socket.SOCK_DGRAM) as probe:
                 probe.bind((address, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
@@ -151,7 +151,7 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
 def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
     """Do the wall clocks agree? Nothing is decided by them, but event logs are read side by side."""
     difference_s = peer.wall_s - own_wall_s
-    if abs(difference_s) > CLOCK_DIFFERENCE_S:
+    if abs(difference_s) > MAX_CLOCK_DIFFERENCE_S:
         yield Finding(
             "clock_difference",
             Sentence("The clock of %(name)s is %(seconds)s s ahead.", name=peer.name, seconds=f"{difference_s:.0f}")
@@ -166,21 +166,21 @@ def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
 
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
     """Do the settings make sense on both? A missing port of a virtual IP is :func:`check_port_names`' business."""
-    found = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
-    return [item for item in found if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
+    findings = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
+    return [item for item in findings if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
 
 
 def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Finding]:
     """Does the port of each virtual IP exist on both gateways?"""
     for at, vip in enumerate(settings.virtual_ips):
-        for facts in (own, peer):
-            names = sorted(port["name"] for port in facts.ports)
+        for gateway in (own, peer):
+            names = sorted(port["name"] for port in gateway.ports)
             if vip.port not in names:
                 yield Finding(
                     "port_names_differ",
                     Sentence(
                         "%(name)s has no interface %(port)s for the virtual IP %(ip)s. Its interfaces are: %(names)s.",
-                        name=facts.name,
+                        name=gateway.name,
                         port=vip.port,
                         ip=vip.address.ip,
                         names=", ".join(names[:12]),
@@ -206,7 +206,11 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
                 f"virtual_ips.{at}.port",
             )
             continue
-        strangers = [mac for mac in answered if mac != macs.get(vip.port) and not (vip.virtual_mac and _local(mac))]
+        strangers = [
+            mac
+            for mac in answered
+            if mac != macs.get(vip.port) and not (vip.virtual_mac and _is_locally_administered(mac))
+        ]
         if strangers:
             yield in_use(at, vip, strangers)
         elif not answered:
@@ -263,11 +267,11 @@ def check_heartbeats(
     :param peer_heard: kinds of links over which the other heard this one.
     """
     for kind, route in routes.items():
-        for there, sender, source, receiver in (
+        for arrived, sender, source, receiver in (
             (kind in peer_heard, own_name, route.local, peer.name),
             (kind in heard, peer.name, route.remote, own_name),
         ):
-            if not there:
+            if not arrived:
                 yield Finding(
                     "heartbeat_unreachable",
                     Sentence(
@@ -311,7 +315,7 @@ class EchoWindow:
     def open(self) -> None:
         """Start listening. A link whose address cannot be bound counts as silent."""
         for kind, route in self._routes.items():
-            listener = socket.socket(_family(route.local), socket.SOCK_DGRAM)
+            listener = socket.socket(_address_family(route.local), socket.SOCK_DGRAM)
             try:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind((route.local, self._port))
@@ -340,7 +344,7 @@ class EchoWindow:
         route = self._routes[kind]
         listener = self._listeners.get(kind)
         end = time.monotonic() + duration_s
-        with listener or nullcontext(), socket.socket(_family(route.local), socket.SOCK_DGRAM) as sender:
+        with listener or nullcontext(), socket.socket(_address_family(route.local), socket.SOCK_DGRAM) as sender:
             try:
                 sender.bind((route.local, 0))
             except OSError:
@@ -364,10 +368,10 @@ class EchoWindow:
                 self._heard.add(kind)
 
 
-def _family(address: str) -> socket.AddressFamily:
+def _address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def _local(mac: str) -> bool:
+def _is_locally_administered(mac: str) -> bool:
     """Whether a MAC is a locally administered one, as a virtual MAC is."""
     return bool(int(mac.split(":")[0], 16) & 2)

@@ -74,20 +74,20 @@ class NetworkIndex:
 
     def __init__(self, entries: Iterable[tuple[str, Interface, str]] = ()) -> None:
         self._all: dict[int, list[tuple[int, int, str, Interface, str]]] = {4: [], 6: []}
-        for port, address, whose in entries:
-            self.add(port, address, whose)
+        for port, address, owner in entries:
+            self.add(port, address, owner)
 
-    def add(self, port: str, address: Interface, whose: str) -> None:
-        """Add the network of an address; ``whose`` says in words what it is."""
+    def add(self, port: str, address: Interface, owner: str) -> None:
+        """Add the network of an address; ``owner`` describes it."""
         first, last = _bounds(address)
-        self._all[address.version].append((first, last, port, address, whose))
+        self._all[address.version].append((first, last, port, address, owner))
 
     def overlapping(self, port: str, address: Interface) -> Iterator[tuple[str, Interface, str]]:
         """Yield the networks on other ports that overlap with an address's network, in insertion order."""
         first, last = _bounds(address)
-        for start, end, where, found, whose in self._all[address.version]:
+        for start, end, where, other, owner in self._all[address.version]:
             if start <= last and first <= end and where != port:
-                yield where, found, whose
+                yield where, other, owner
 
 
 def _bounds(address: Interface) -> tuple[int, int]:

@@ -103,13 +103,13 @@ def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[st
     coming = _places_by_address(after)
     places = set(coming.values())
     # An own address that the settings no longer state stays on its interface.
-    gone = [
+    removed = [
         address
         for address, place in former.items()
         if address not in coming and (place.kind != "own" or place in places)
     ]
-    gone.sort(key=lambda address: address != first)
-    return {address: _find_replacement(address, former[address], former, coming) for address in gone[:MAX_MOVES]}
+    removed.sort(key=lambda address: address != first)
+    return {address: _find_replacement(address, former[address], former, coming) for address in removed[:MAX_MOVES]}
 
 
 def as_they_are(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:

@@ -221,12 +221,12 @@ def _restore_obstacle(wanted: Revision, present: Revision) -> str:
     former_names, current_names = (
         {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)
     )
-    if gone := former_names.keys() - current_names.keys():
+    if removed := former_names.keys() - current_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it names the gateway %(name)s, which has since been "
             "replaced or has left the cluster.",
             n=wanted.number,
-            name=former_names[min(gone)],
+            name=former_names[min(removed)],
         )
     if new := current_names.keys() - former_names.keys():
         return Sentence(

@@ -91,19 +91,19 @@ def tidy(text: str) -> str:
 
 def take(text: str) -> tuple[ParsedAddress, str]:
     """Parse the address at the start of a normalised text. Return it and the rest."""
-    found = _FIRST.match(text)
-    if found is None:
-        raise _no_address(text.partition(" ")[0])
-    first = last = _address(found[1])
-    prefix, at = _prefix(text, found.end(), first, None)
-    if found := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
-        last = _last(first, found)
-        prefix, at = _prefix(text, found.end(), first, prefix)
+    match = _FIRST.match(text)
+    if match is None:
+        raise _invalid_address_error(text.partition(" ")[0])
+    first = last = _parse_ip(match[1])
+    prefix, at = _parse_prefix(text, match.end(), first, None)
+    if match := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
+        last = _parse_range_end(first, match)
+        prefix, at = _parse_prefix(text, match.end(), first, prefix)
     name = ""
-    if found := _PORT.match(text, at):
-        if not (name := found[1]):
+    if match := _PORT.match(text, at):
+        if not (name := match[1]):
             raise ValueError(_("Write the interface's name after the @."))
-        prefix, at = _prefix(text, found.end(), first, prefix)
+        prefix, at = _parse_prefix(text, match.end(), first, prefix)
     if text[at : at + 1] not in " ,;#":
         raise ValueError(
             _(
@@ -118,7 +118,7 @@ def parse_address(text: str) -> ParsedAddress:
     """Read a text that is an address or a range, and nothing else."""
     if len(text.strip()) > MAX_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
-    written, rest = take(tidy(text))
+    parsed, rest = take(tidy(text))
     if rest:
         raise ValueError(
             _(
@@ -126,25 +126,25 @@ def parse_address(text: str) -> ParsedAddress:
                 what=rest[:40],
             )
         )
-    return written
+    return parsed
 
 
 def single(text: str) -> ParsedAddress:
     """Read a text that is one address."""
-    written = parse_address(text)
-    if written.first != written.last:
+    parsed = parse_address(text)
+    if parsed.first != parsed.last:
         raise ValueError(_("This is a range. Write one address here."))
-    return written
+    return parsed
 
 
 def address_in(text: str) -> str:
     """Return the first thing anywhere in a text that looks like an address or a netmask; '' if there is none."""
-    if found := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
-        return found[0]
-    for found in re.finditer(r"[\w:]{4,}", text):
-        if found[0].count(":") > 1:
+    if match := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
+        return match[0]
+    for match in re.finditer(r"[\w:]{4,}", text):
+        if match[0].count(":") > 1:
             try:
-                return str(ip_address(found[0]))
+                return str(ip_address(match[0]))
             except ValueError:  # a MAC address, or the time of day
                 continue
     return ""
@@ -159,42 +159,42 @@ def port(text: str, known: Collection[str] = ()) -> str:
     return alike[0] if len(alike) == 1 else name
 
 
-def port_of(written: ParsedAddress, beside: str, known: Collection[str] = ()) -> str:
+def port_of(parsed: ParsedAddress, default: str, known: Collection[str] = ()) -> str:
     """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
-    own = port(written.port, known)
-    other = port(beside, known)
+    own = port(parsed.port, known)
+    other = port(default, known)
     if own and other and own.lower() != other.lower():
         raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=own, other=other[:40]))
     return other or own
 
 
-def _address(text: str) -> Address:
+def _parse_ip(text: str) -> Address:
     try:
         return ip_address(text)
     except ValueError:
-        raise _no_address(text) from None
+        raise _invalid_address_error(text) from None
 
 
-def _no_address(text: str) -> ValueError:
+def _invalid_address_error(text: str) -> ValueError:
     why = ""
     if re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,4})+", text):
         why = _("An IPv4 address is four numbers from 0 to 255.")
         if re.search(r"\b0[0-9]", text):
             why = _("Remove the leading zeros: some programs read 010 as 8, others as 10.")
     elif text[:1].isdigit() and not text.isascii():
-        odd = next(sign for sign in text if not sign.isascii())
-        why = _("Type it again without the character U+%(code)04X.", code=ord(odd))
+        unexpected = next(char for char in text if not char.isascii())
+        why = _("Type it again without the character U+%(code)04X.", code=ord(unexpected))
     return ValueError(f"{_('This is not an IP address.')} {why}".strip())
 
 
-def _last(first: Address, found: re.Match[str]) -> Address:
-    if found.re is _LAST:
-        last = _address(found[1])
-    elif first.version == 6 or (" " in found[0] and re.match(rf" (?!{NETMASK})\w", found.string[found.end() :])):
+def _parse_range_end(first: Address, match: re.Match[str]) -> Address:
+    if match.re is _LAST:
+        last = _parse_ip(match[1])
+    elif first.version == 6 or (" " in match[0] and re.match(rf" (?!{NETMASK})\w", match.string[match.end() :])):
         # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:
-        last = _address(f"{str(first).rpartition('.')[0]}.{found[1]}")
+        last = _parse_ip(f"{str(first).rpartition('.')[0]}.{match[1]}")
     if last.version != first.version or int(last) < int(first):
         raise ValueError(_("Write a range from its lowest address to its highest, both IPv4 or both IPv6."))
     if int(last) - int(first) >= MAX_ALIASES:
@@ -202,20 +202,20 @@ def _last(first: Address, found: re.Match[str]) -> Address:
     return last
 
 
-def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
+def _parse_prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
     """Return the prefix length at an offset, or else ``before``, and the offset after it."""
-    while found := _PREFIX.match(text, at):
-        length = _length("".join(found.groups("")), address)
+    while match := _PREFIX.match(text, at):
+        length = _parse_prefix_length("".join(match.groups("")), address)
         if before not in (None, length):
             raise ValueError(
                 _("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.", one=before, other=length)
             )
         before = length
-        at = found.end()
+        at = match.end()
     return before, at
 
 
-def _length(text: str, address: Address) -> int:
+def _parse_prefix_length(text: str, address: Address) -> int:
     number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets make 24.0 of 24
     if number and int(number[1]) <= address.max_prefixlen:
         return int(number[1])

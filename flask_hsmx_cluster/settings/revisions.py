@@ -1,6 +1,6 @@
 """Settings revisions: how two gateways converge on the same settings, even after a disconnection.
 
-Pure logic. A gateway's :class:`RevisionState` are what it keeps on disk; each function returns the next heads, to be
+Pure logic. A gateway's :class:`RevisionState` is what it keeps on disk; each function returns the next state, to be
 stored in one transaction before anything depends on them. So a crash between any two steps leaves a state from
 which the next exchange goes on.
 
@@ -274,8 +274,8 @@ def apply(revision_state: RevisionState, digest: str) -> RevisionState:
         raise RevisionRefused("unknown", Sentence("The other gateway has not prepared this settings revision."))
     parents = [parent for parent in (revision.parent, revision.merged) if parent]
     lineage = (*parents, *(older for older in revision_state.lineage if older not in parents))
-    there = _one_of(revision_state.peer_digest, revision_state.applied, revision_state.there)
-    return RevisionState(revision, lineage[:MAX_LINEAGE], peer_digest=revision_state.peer_digest, there=there)
+    peer_revision = _find_by_digest(revision_state.peer_digest, revision_state.applied, revision_state.there)
+    return RevisionState(revision, lineage[:MAX_LINEAGE], peer_digest=revision_state.peer_digest, there=peer_revision)
 
 
 def abort(revision_state: RevisionState, digest: str) -> RevisionState:
@@ -300,46 +300,48 @@ def confirmed(revision_state: RevisionState, digest: str) -> RevisionState:
     if revision_state.peer_digest == digest:
         return revision_state
     return replace(
-        revision_state, peer_digest=digest, there=_one_of(digest, revision_state.there, revision_state.conflict)
+        revision_state, peer_digest=digest, there=_find_by_digest(digest, revision_state.there, revision_state.conflict)
     )
 
 
-def merge(revision_state: RevisionState, theirs: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
-    """Bring this gateway's heads together with the other's.
+def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
+    """Bring this gateway's revisions together with the other's.
 
     :param leading: True if this gateway is the active one, False if the other is, None if that is not clear: then
         each keeps its own in force and both show the conflict.
     """
-    same = theirs.applied.digest == revision_state.applied.digest
-    revision_state = replace(revision_state, peer_digest=theirs.applied.digest, there=None if same else theirs.applied)
+    same = peer_offer.applied.digest == revision_state.applied.digest
+    revision_state = replace(
+        revision_state, peer_digest=peer_offer.applied.digest, there=None if same else peer_offer.applied
+    )
     if same:
-        return replace(revision_state, conflict=_open_conflict(revision_state, theirs)), OfferVerdict.SAME
-    if revision_state.applied.digest in theirs.lineage:
-        adopted = replace(_adopt(revision_state, theirs), conflict=revision_state.conflict)
-        return replace(adopted, conflict=_open_conflict(adopted, theirs)), OfferVerdict.ADOPTED
-    if theirs.applied.digest in revision_state.lineage:
+        return replace(revision_state, conflict=_open_conflict(revision_state, peer_offer)), OfferVerdict.SAME
+    if revision_state.applied.digest in peer_offer.lineage:
+        adopted = replace(_adopt(revision_state, peer_offer), conflict=revision_state.conflict)
+        return replace(adopted, conflict=_open_conflict(adopted, peer_offer)), OfferVerdict.ADOPTED
+    if peer_offer.applied.digest in revision_state.lineage:
         return revision_state, OfferVerdict.AHEAD
     if leading is False:
-        return replace(_adopt(revision_state, theirs), conflict=revision_state.applied), OfferVerdict.YIELDED
-    return replace(revision_state, prepared=None, conflict=theirs.applied), OfferVerdict.KEPT
+        return replace(_adopt(revision_state, peer_offer), conflict=revision_state.applied), OfferVerdict.YIELDED
+    return replace(revision_state, prepared=None, conflict=peer_offer.applied), OfferVerdict.KEPT
 
 
-def _adopt(revision_state: RevisionState, theirs: Offer) -> RevisionState:
-    return RevisionState(theirs.applied, theirs.lineage, peer_digest=revision_state.peer_digest)
+def _adopt(revision_state: RevisionState, peer_offer: Offer) -> RevisionState:
+    return RevisionState(peer_offer.applied, peer_offer.lineage, peer_digest=revision_state.peer_digest)
 
 
-def _one_of(digest: str, *known: Revision | None) -> Revision | None:
+def _find_by_digest(digest: str, *known: Revision | None) -> Revision | None:
     return next((revision for revision in known if revision is not None and revision.digest == digest), None)
 
 
-def _open_conflict(revision_state: RevisionState, theirs: Offer) -> Revision | None:
+def _open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
     """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
 
     One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
     """
-    known = (revision_state.conflict, theirs.conflict)
-    still = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
-    return max(still, key=lambda revision: (revision.number, revision.digest), default=None)
+    known = (revision_state.conflict, peer_offer.conflict)
+    unresolved = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
+    return max(unresolved, key=lambda revision: (revision.number, revision.digest), default=None)
 
 
 def chosen(revision_state: RevisionState, keep: str, node_id: str) -> Settings:

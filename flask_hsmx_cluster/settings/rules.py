@@ -53,7 +53,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
         ports of another one is not checked.
     """
     now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
-    known = interfaces_rules.overlaid(settings, now)
+    known = interfaces_rules.with_configured_addresses(settings, now)
     return [
         *_check_nodes(settings),
         *_check_virtual_ips(settings),

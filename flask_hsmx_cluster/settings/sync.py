@@ -429,21 +429,21 @@ class SettingsSync:
 
     def _describe_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
         """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
-        mine = revision_state.applied.number
-        theirs = peer["revision"]
-        heard = peer["role"] != "unknown"
-        if theirs > mine or (heard and theirs < mine):
-            name = self._config.node_name if theirs > mine else peer["name"]
-            old, new = sorted((mine, theirs))
+        own_number = revision_state.applied.number
+        peer_number = peer["revision"]
+        is_heard = peer["role"] != "unknown"
+        if peer_number > own_number or (is_heard and peer_number < own_number):
+            name = self._config.node_name if peer_number > own_number else peer["name"]
+            old, new = sorted((own_number, peer_number))
             return Sentence(
                 "The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
                 new=new,
                 name=name,
                 old=old,
             ), UNDELIVERED_ALARM_DELAY_S
-        if heard and revision_state.pending:  # both were edited, or the peer has them and has yet to confirm it
+        if is_heard and revision_state.pending:  # both were edited, or the peer has them and has yet to confirm it
             return Sentence(
-                "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=mine
+                "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=own_number
             ), 3 * SYNC_INTERVAL_S
         return None
 
@@ -487,8 +487,8 @@ class SettingsSync:
     def _merge(self, offer: OfferJson, peer_role: str, peer_origin: OriginJson | None) -> OfferVerdict:
         cluster = self._cluster
         origin = Origin(**(peer_origin or {}))
-        theirs = Offer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
-        if cluster.node_id not in _node_ids(theirs.applied.settings):
+        peer_offer = Offer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
+        if cluster.node_id not in _node_ids(peer_offer.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
         leading = None
@@ -496,14 +496,14 @@ class SettingsSync:
             leading = own_role == "active"
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
-            merged, verdict = revisions.merge(revision_state, theirs, leading)
+            merged, verdict = revisions.merge(revision_state, peer_offer, leading)
             if merged.applied != revision_state.applied:
                 self._check_locally(merged.applied.settings)
                 cluster.apply_settings(merged)
             elif merged != revision_state:
                 self._store.save_revision_state(merged)
         with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
-            self._store.revisions.note_origin(theirs.applied.digest, origin)
+            self._store.revisions.note_origin(peer_offer.applied.digest, origin)
         if merged.applied != revision_state.applied:
             with user.acting(origin.user):
                 self._record_arrival(merged.applied)

@@ -70,10 +70,10 @@ class Tracer:
         if active and not kernel.route_to(path.address.ip.packed).local:
             return Trace()
         with closing(Capture()) as capture, ExitStack() as routes:  # the routes go first: closing takes milliseconds
-            return _Run(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
+            return _TraceRun(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
 
 
-class _Run:
+class _TraceRun:
     """One trace of one path.
 
     :param routes: removes the host routes at the end.

@@ -13,9 +13,9 @@ from ..values import max_length
 from .model import GuestPath, Step, Trace
 
 #: Consecutive failed traces that make a fault.
-FAILURES = 4
+FAILURE_THRESHOLD = 4
 #: Consecutive comparisons that the peer must win. After the first, a fault of both may just have ended.
-COMPARISONS = 2
+COMPARISON_THRESHOLD = 2
 #: A gateway that failed while it was active gets another try once the peer has not asked about the path this long, s.
 RETRY_DELAY_S = 600.0
 #: These steps must work on the passive gateway if they do on the active one, unless the firmware reacts to the role.
@@ -79,14 +79,14 @@ class PathWatch:
 
     @property
     def is_worse_than_peer(self) -> bool:
-        return self._peer_wins >= COMPARISONS
+        return self._peer_wins >= COMPARISON_THRESHOLD
 
     @property
     def is_undecided(self) -> bool:
         """Whether the next trace should follow soon."""
         if self.fault is None:
             return self.traced_at is None or self.failure is not None
-        return not self._compared or 0 < self._peer_wins < COMPARISONS
+        return not self._compared or 0 < self._peer_wins < COMPARISON_THRESHOLD
 
     @property
     def unproven(self) -> Step | None:
@@ -124,7 +124,7 @@ class PathWatch:
             self._compared = False
             return
         self._failures += 1
-        if self.fault is not None or (self._failures >= FAILURES and not self.is_provisional):
+        if self.fault is not None or (self._failures >= FAILURE_THRESHOLD and not self.is_provisional):
             self.fault = self.failure
 
     def would_fail(self, trace: Trace) -> bool:

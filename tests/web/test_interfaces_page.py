@@ -31,7 +31,7 @@ def formed(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def sent(**changes: str) -> dict[str, str]:
+def form_input(**changes: str) -> dict[str, str]:
     """Return what the page sends with lan0 as it is, and wan0 as given."""
     rows = {
         "interfaces-0-port": "lan0",
@@ -45,7 +45,7 @@ def sent(**changes: str) -> dict[str, str]:
 
 
 def save(client: Any, **changes: str) -> Any:
-    return client.post(PREFIX + "/", data=sent(**changes))
+    return client.post(PREFIX + "/", data=form_input(**changes))
 
 
 def entries(agent: FakeAgent) -> Any:
@@ -57,14 +57,14 @@ def notes(page: str) -> list[str]:
     """Return what became of fetching, or of reading back."""
     section = page[page.index('id="hsmx-interfaces"') :]
     section = section[: section.index("</section>")]
-    found = re.findall(r'<p class="hsmx-note[^>]*>.*?</p>|<li class="hsmx-[a-z]+">.*?</li>', section, re.S)
-    return [" ".join(unescape(re.sub(r"<[^>]+>", " ", one)).split()) for one in found]
+    paragraphs = re.findall(r'<p class="hsmx-note[^>]*>.*?</p>|<li class="hsmx-[a-z]+">.*?</li>', section, re.S)
+    return [" ".join(unescape(re.sub(r"<[^>]+>", " ", note)).split()) for note in paragraphs]
 
 
 # ---- looking ----
 
 
-def test_two_columns_for_every_configured_port_but_the_cables(client: Any, formed: FakeAgent) -> None:
+def test_section_has_two_columns_for_each_port_except_links(client: Any, formed: FakeAgent) -> None:
     formed.ports.append({**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
     page = client.get(PREFIX + "/").text
     assert [value(page, f"interfaces-{at}-port") for at in (0, 1)] == ["lan0", "wan0"]
@@ -76,7 +76,7 @@ def test_two_columns_for_every_configured_port_but_the_cables(client: Any, forme
     assert ("peer_ports", {}) not in formed.calls, "the other gateway is asked on demand only"
 
 
-def test_alone_there_is_no_such_section_and_nothing_is_lost(client: Any, formed: FakeAgent) -> None:
+def test_section_is_hidden_without_a_peer_and_keeps_its_entries(client: Any, formed: FakeAgent) -> None:
     formed.form(paired=False)
     assert formed.settings is not None
     formed.settings["interfaces"] = [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
@@ -88,7 +88,7 @@ def test_alone_there_is_no_such_section_and_nothing_is_lost(client: Any, formed:
 # ---- saving ----
 
 
-def test_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -> None:
+def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -> None:
     answer = save(client, interfaces__1__other=OTHER)
     assert answer.status_code == 303
     assert answer.location == PREFIX + "/?read_back=1#hsmx-interfaces"
@@ -103,7 +103,7 @@ def test_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -
     assert answer.location == PREFIX + "/?tab=settings"
 
 
-def test_after_saving_the_page_says_what_the_other_kernel_really_has(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_the_peers_actual_addresses_after_saving(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[-1]["addresses"] = ["203.0.113.6/29"]
     page = client.get(save(client, interfaces__1__other="203.0.113.3/29").location).text
     assert notes(page)[1] == (
@@ -121,7 +121,7 @@ def test_reading_back_keeps_what_was_typed(client: Any, formed: FakeAgent) -> No
     assert entries(formed) == []
 
 
-def test_a_field_that_is_emptied_leaves_the_gateway_to_itself(client: Any, formed: FakeAgent) -> None:
+def test_emptied_field_leaves_the_port_unmanaged(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     assert save(client, base_revision="2", interfaces__1__other="").status_code == 303
     assert entries(formed) == [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
@@ -161,24 +161,25 @@ def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: Fa
         ),
     ],
 )
-def test_what_is_wrong_is_said_beside_its_field_and_nothing_is_lost(
-    client: Any, formed: FakeAgent, changes: dict[str, str], field: str, words: str
+def test_errors_are_shown_beside_their_fields_and_input_is_kept(
+    client: Any, formed: FakeAgent, changes: dict[str, str], field: str, message: str
 ) -> None:
     answer = save(client, vip1__address="10.0.0.55/24", vip1__port="lan0", **changes)
-    assert answer.status_code == 422 and words in messages(answer.text, field), messages(answer.text, field)
-    for name, text in sent(**changes).items():
+    assert answer.status_code == 422, messages(answer.text, field)
+    assert message in messages(answer.text, field), messages(answer.text, field)
+    for name, text in form_input(**changes).items():
         if name.startswith("interfaces") and not name.endswith("apart"):
             assert value(answer.text, name).split() == text.split()
     assert value(answer.text, "vip1-address") == "10.0.0.55/24"
     assert entries(formed) == []
 
 
-def test_different_subnets_can_be_ticked(client: Any, formed: FakeAgent) -> None:
+def test_different_subnets_are_accepted_when_ticked(client: Any, formed: FakeAgent) -> None:
     assert save(client, interfaces__1__other="198.51.100.3/29", interfaces__1__apart="y").status_code == 303
     assert entries(formed)[0]["apart"] is True
 
 
-def test_what_the_agents_find_stands_beside_its_field(client: Any, formed: FakeAgent) -> None:
+def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeAgent) -> None:
     finding = Finding("port_missing", "gateway-b has no interface wan0.", "", f"interfaces.wan0.{PEER_ID}")
     formed.refusals["propose"] = ChecksFailed([finding])
     answer = save(client, interfaces__1__other=OTHER)
@@ -201,13 +202,13 @@ def test_thousands_of_forged_rows_are_cut_short(client: Any, formed: FakeAgent) 
 
 
 @pytest.mark.parametrize("at", ["²", "٣", "9" * 5000, "-1", ""])
-def test_names_of_fields_that_no_page_makes_are_passed_over(client: Any, formed: FakeAgent, at: str) -> None:
-    answer = client.post(PREFIX + "/", data={**sent(interfaces__1__other=OTHER), f"interfaces-{at}-port": "x"})
+def test_malformed_field_names_are_ignored(client: Any, formed: FakeAgent, at: str) -> None:
+    answer = client.post(PREFIX + "/", data={**form_input(interfaces__1__other=OTHER), f"interfaces-{at}-port": "x"})
     assert answer.status_code == 303
     assert entries(formed) == [WAN]
 
 
-def test_more_ports_than_the_page_has_room_for(client: Any, formed: FakeAgent) -> None:
+def test_page_limits_the_number_of_port_rows(client: Any, formed: FakeAgent) -> None:
     formed.ports += [port(f"lan0.{at}", f"10.99.{at}.1/24") for at in range(1, 100)]
     assert formed.settings is not None
     last = {"port": "lan0.99", "addresses": {OWN_ID: ["10.99.99.1/24"]}, "apart": False}
@@ -224,7 +225,7 @@ def test_more_ports_than_the_page_has_room_for(client: Any, formed: FakeAgent) -
 # ---- the icon ----
 
 
-def test_the_icon_fills_identical_names_and_tells_of_the_others(client: Any, formed: FakeAgent) -> None:
+def test_fetch_fills_identical_port_names_and_reports_the_rest(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports += [port("eth7", "192.0.2.9/24")]
     formed.ports += [port("dmz0", "192.0.2.1/29")]
     answer = save(
@@ -248,7 +249,7 @@ def test_the_icon_fills_identical_names_and_tells_of_the_others(client: Any, for
     ]
 
 
-def test_the_icon_replaces_nothing_that_was_typed(client: Any, formed: FakeAgent) -> None:
+def test_fetch_does_not_overwrite_input(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client, action="fetch_interfaces", interfaces__0__other="10.0.0.2/24", interfaces__1__other="203.0.113.4/29"
     )
@@ -259,14 +260,14 @@ def test_the_icon_replaces_nothing_that_was_typed(client: Any, formed: FakeAgent
     ]
 
 
-def test_the_icon_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_fetch_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     answer = save(client, action="fetch_interfaces", interfaces__1__other="half typed")
     assert notes(answer.text) == ["! gateway-b does not answer. Check the cable."]
     assert value(answer.text, "interfaces-1-other") == "half typed"
 
 
-def test_the_icon_with_hostile_names(client: Any, formed: FakeAgent) -> None:
+def test_fetch_is_safe_with_hostile_port_names(client: Any, formed: FakeAgent) -> None:
     names = ["<script>alert(1)</script>", "wan0\x1b[2J\x00", "\u202e0naw", "y" * 100_000, "é", "{{ 7*7 }}"]
     formed.peer_ports = [port(name, "203.0.113.3/29") for name in names]
     answer = save(client, action="fetch_interfaces")
@@ -294,7 +295,7 @@ def test_the_icon_with_hostile_names(client: Any, formed: FakeAgent) -> None:
 # ---- who may ----
 
 
-def test_who_may_only_look_changes_nothing(make_app: Any, formed: FakeAgent) -> None:
+def test_viewer_cannot_change_addresses(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     page = client.get(PREFIX + "/?read_back=1").text
     assert "203.0.113.2/29" in page
@@ -307,33 +308,33 @@ def test_who_may_only_look_changes_nothing(make_app: Any, formed: FakeAgent) -> 
 # ---- REST and command line ----
 
 
-def test_rest_tells_of_rows_kernels_and_what_fetching_would_fill_in(client: Any, formed: FakeAgent) -> None:
+def test_rest_reports_rows_current_addresses_and_fetchable_ones(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
-    told = client.get(PREFIX + "/api/interfaces").json
-    assert told["interfaces"][1] == {
+    report = client.get(PREFIX + "/api/interfaces").json
+    assert report["interfaces"][1] == {
         "port": "wan0",
         "mine": MINE.split(),
         "other": OTHER.split(),
         "apart": False,
         "stated": True,
     }
-    assert [one["ok"] for one in told["read_back"]] == [True, True]
-    assert told["unanswered"] is None
-    assert told["fetched"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
-    assert told["unmatched"] == ["backup1 is only on the other gateway, or has no address here."]
+    assert [result["ok"] for result in report["read_back"]] == [True, True]
+    assert report["unanswered"] is None
+    assert report["fetched"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
+    assert report["unmatched"] == ["backup1 is only on the other gateway, or has no address here."]
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
-    told = client.get(PREFIX + "/api/interfaces").json
-    assert told["unanswered"]["message"] == "gateway-b does not answer."
-    assert told["fetched"] == {}
+    report = client.get(PREFIX + "/api/interfaces").json
+    assert report["unanswered"]["message"] == "gateway-b does not answer."
+    assert report["fetched"] == {}
 
 
-def test_rest_outside_of_a_cluster(client: Any, agent: FakeAgent) -> None:
+def test_rest_refuses_outside_of_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.get(PREFIX + "/api/interfaces")
     assert answer.status_code == 409
     assert "not in a cluster" in answer.json["error"]["message"]
 
 
-def test_rest_sets_them_as_any_setting(client: Any, formed: FakeAgent) -> None:
+def test_rest_saves_own_addresses_with_the_settings(client: Any, formed: FakeAgent) -> None:
     wanted = {**copy.deepcopy(formed.settings or {}), "interfaces": [WAN]}
     answer = client.post(
         PREFIX + "/api/settings", json={"settings": wanted, "base_revision": 1}, headers={"X-HSMX-Cluster": "1"}
@@ -342,28 +343,28 @@ def test_rest_sets_them_as_any_setting(client: Any, formed: FakeAgent) -> None:
     assert entries(formed) == [WAN]
 
 
-def test_the_command_line_sets_shows_and_empties(app: Flask, formed: FakeAgent) -> None:
+def test_command_line_sets_shows_and_clears_addresses(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split())
     assert result.exit_code == 0
     assert entries(formed) == [{**WAN, "addresses": {PEER_ID: OTHER.split()}}]
-    told = json.loads(run(app, "network", "interfaces", "--json").stdout)
-    assert [row["port"] for row in told["interfaces"]] == ["lan0", "wan0"]
-    assert told["read_back"][0]["ok"]
+    report = json.loads(run(app, "network", "interfaces", "--json").stdout)
+    assert [row["port"] for row in report["interfaces"]] == ["lan0", "wan0"]
+    assert report["read_back"][0]["ok"]
     assert "✓ wan0: gateway-b has 203.0.113.3/29" in run(app, "network", "interfaces").stdout
     assert "Own addresses on wan0, gateway-b" in run(app, "settings").stdout
     assert run(app, "network", "set-interface", "wan0", "gateway-b").exit_code == 0
     assert entries(formed) == []
 
 
-def test_a_gateway_of_many_vlans_has_its_page(client: Any, formed: FakeAgent) -> None:
+def test_page_renders_with_many_vlans(client: Any, formed: FakeAgent) -> None:
     formed.ports += [{**formed.ports[0], "name": f"lan0.{at}", "addresses": [f"10.{at}.7.1/24"]} for at in range(1, 99)]
     assert client.get(PREFIX + "/").status_code == 200
 
 
-def test_the_tick_beside_a_port_stays_until_it_is_taken_away(app: Flask, formed: FakeAgent) -> None:
+def test_apart_option_stays_until_it_is_cleared(app: Flask, formed: FakeAgent) -> None:
     for option, apart in ((["--apart"], True), ([], True), (["--together"], False)):
         assert run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split(), *option).exit_code == 0
-        assert [one["apart"] for one in entries(formed)] == [apart]
+        assert [entry["apart"] for entry in entries(formed)] == [apart]
 
 
 @pytest.mark.parametrize(
@@ -376,21 +377,21 @@ def test_the_tick_beside_a_port_stays_until_it_is_taken_away(app: Flask, formed:
         ("<wan>", "gateway-b", "203.0.113.3/29"),
     ],
 )
-def test_the_command_line_refuses_nonsense(app: Flask, formed: FakeAgent, arguments: tuple[str, ...]) -> None:
+def test_command_line_refuses_invalid_addresses(app: Flask, formed: FakeAgent, arguments: tuple[str, ...]) -> None:
     result = run(app, "network", "set-interface", *arguments, "--json")
     assert result.exit_code == 1
     assert "error" in json.loads(result.stdout)
     assert entries(formed) == []
 
 
-def test_the_command_line_fetches(app: Flask, formed: FakeAgent) -> None:
-    told = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
-    assert told["filled"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
-    assert told["revision"] == 2
-    assert [one["port"] for one in entries(formed)] == ["lan0", "wan0"]
+def test_command_line_fetches_the_peers_addresses(app: Flask, formed: FakeAgent) -> None:
+    report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
+    assert report["filled"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
+    assert report["revision"] == 2
+    assert [entry["port"] for entry in entries(formed)] == ["lan0", "wan0"]
     assert entries(formed)[1] == WAN
-    told = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
-    assert told["filled"] == {}
-    assert len(told["unmatched"]) == 1
+    report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
+    assert report["filled"] == {}
+    assert len(report["unmatched"]) == 1
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     assert run(app, "network", "fetch-interfaces").exit_code == 1

@@ -16,7 +16,7 @@ from .fake_agent import FakeAgent
 PAGE = f"{PREFIX}/networks"
 
 
-def held(agent: FakeAgent) -> dict[str, Any]:
+def saved_settings(agent: FakeAgent) -> dict[str, Any]:
     assert agent.settings is not None
     return agent.settings
 
@@ -27,7 +27,7 @@ def add(client: FlaskClient, kind: str, revision: int = 1, **typed: str) -> Any:
 
 
 def fill(agent: FakeAgent, count: int) -> None:
-    held(agent)["aliases"] = [
+    saved_settings(agent)["aliases"] = [
         {"address": f"10.50.{at // 250}.{at % 250 + 1}/32", "port": "lan0", "note": f"room <{at}>"}
         for at in range(count)
     ]
@@ -62,19 +62,19 @@ def fill(agent: FakeAgent, count: int) -> None:
         ),
     ],
 )
-def test_one_is_added_and_shown(
+def test_entry_is_added_and_listed(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], key: str, row: dict[str, Any]
 ) -> None:
     answer = add(client, kind, **typed)
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert held(formed)[key] == [row]
+    assert saved_settings(formed)[key] == [row]
     page = client.get(PAGE).text
     assert "in force on both gateways" in page
     assert str(row.get("address", row.get("destination"))) in page
 
 
-def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient, formed: FakeAgent) -> None:
+def test_long_list_is_paginated_and_searchable(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 1000)
     page = client.get(PAGE).text
     assert "1,000 IP aliases" in page
@@ -85,9 +85,9 @@ def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient,
     assert "Page 10 of 10" in client.get(f"{PAGE}?page=99999").text
     for wrong in ("-1", "x", "", "9" * 40):
         assert client.get(PAGE, query_string={"page": wrong}).status_code == 200
-    found = client.get(f"{PAGE}?filter=ROOM+<77>").text
-    assert found.count('name="names"') == 1
-    assert "10.50.0.78/32" in found
+    filtered_page = client.get(f"{PAGE}?filter=ROOM+<77>").text
+    assert filtered_page.count('name="names"') == 1
+    assert "10.50.0.78/32" in filtered_page
     assert "No entry matches" in client.get(PAGE, query_string={"filter": '"><script>' + "x" * 5000}).text
 
 
@@ -99,7 +99,7 @@ def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient,
         ("network", {"address": "10.20.0.1/16"}, "network-address"),
     ],
 )
-def test_an_address_that_another_machine_has_is_told_beside_its_row(
+def test_address_conflict_is_shown_beside_its_row(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], field: str
 ) -> None:
     where = "networks.0.address" if kind == "network" else f"aliases.{kind == 'list':d}.address"
@@ -111,7 +111,7 @@ def test_an_address_that_another_machine_has_is_told_beside_its_row(
     assert "Another machine" in beside[: beside.index('class="hsmx-field"')]
 
 
-def test_the_page_says_how_long_it_takes_and_what_was_not_looked_for(client: FlaskClient, formed: FakeAgent) -> None:
+def test_page_reports_probe_duration_and_unprobed_addresses(client: FlaskClient, formed: FakeAgent) -> None:
     formed.unprobed = 250
     assert "takes ten seconds" in client.get(PAGE).text
     add(client, "alias", address="10.0.0.7", port="lan0")
@@ -121,7 +121,7 @@ def test_the_page_says_how_long_it_takes_and_what_was_not_looked_for(client: Fla
 def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
     lines = "\n".join(f"10.50.{at // 250}.{at % 250 + 1} room {at}" for at in range(1000))
     assert add(client, "list", lines=lines, port="lan0").status_code == 303
-    assert len(held(formed)["aliases"]) == 1000
+    assert len(saved_settings(formed)["aliases"]) == 1000
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
         ("route", {"destination": "anywhere", "via": "10.0.0.9"}, "with its prefix length"),
     ],
 )
-def test_what_makes_no_sense_is_refused_and_kept(
+def test_invalid_input_is_refused_and_kept_in_the_form(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = add(client, kind, **typed)
@@ -155,12 +155,12 @@ def test_what_makes_no_sense_is_refused_and_kept(
             assert value in answer.text, "what was typed is still there"
 
 
-def test_a_warning_stops_nothing_and_is_told(client: FlaskClient, formed: FakeAgent) -> None:
+def test_warning_is_shown_and_does_not_block_saving(client: FlaskClient, formed: FakeAgent) -> None:
     assert add(client, "alias", address="10.66.0.1", port="sync0").status_code == 303
     assert "has no guests" in client.get(PAGE).text
 
 
-def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> None:
+def test_outdated_form_is_refused(client: FlaskClient, formed: FakeAgent) -> None:
     formed.revision = 5
     answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
     assert answer.status_code == 409
@@ -169,19 +169,19 @@ def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> 
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
 
 
-def test_what_the_agent_refuses_is_shown(client: FlaskClient, formed: FakeAgent) -> None:
+def test_agent_refusal_is_shown(client: FlaskClient, formed: FakeAgent) -> None:
     formed.refusals["propose"] = RequestRefused("gateway-b has a version that knows no networks yet.", "Update it.")
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 409
     assert "knows no networks yet" in answer.text
 
 
-def test_what_is_ticked_is_removed(client: FlaskClient, formed: FakeAgent) -> None:
+def test_selected_entries_are_removed(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 3)
     names = ["10.50.0.1", "10.50.0.3"]
     answer = client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": names})
     assert answer.status_code == 303
-    assert [one["address"] for one in held(formed)["aliases"]] == ["10.50.0.2/32"]
+    assert [alias["address"] for alias in saved_settings(formed)["aliases"]] == ["10.50.0.2/32"]
 
 
 @pytest.mark.parametrize(
@@ -194,15 +194,15 @@ def test_what_is_ticked_is_removed(client: FlaskClient, formed: FakeAgent) -> No
         {"base_revision": "1", "names": ["../../etc", "<script>"]},
     ],
 )
-def test_nothing_else_is_removed(client: FlaskClient, formed: FakeAgent, data: dict[str, Any]) -> None:
+def test_invalid_removal_removes_nothing(client: FlaskClient, formed: FakeAgent, data: dict[str, Any]) -> None:
     fill(formed, 3)
     answer = client.post(f"{PAGE}/remove", data=data)
     assert answer.status_code == 409
     assert "<script>" not in answer.text.replace("<script src", "")
-    assert len(held(formed)["aliases"]) == 3
+    assert len(saved_settings(formed)["aliases"]) == 3
 
 
-def test_the_settings_page_does_not_lose_them(client: FlaskClient, formed: FakeAgent) -> None:
+def test_settings_page_preserves_networks(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 3)
     page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
@@ -225,11 +225,11 @@ def test_the_settings_page_does_not_lose_them(client: FlaskClient, formed: FakeA
     }
     answer = client.post(f"{PREFIX}/", data=data)
     assert answer.status_code == 303, answer.text
-    assert held(formed)["advanced"]["heartbeat_ms"] == 200
-    assert len(held(formed)["aliases"]) == 3
+    assert saved_settings(formed)["advanced"]["heartbeat_ms"] == 200
+    assert len(saved_settings(formed)["aliases"]) == 3
 
 
-def test_who_may_only_look_sees_no_button(make_app: Any, formed: FakeAgent) -> None:
+def test_viewer_sees_no_buttons(make_app: Any, formed: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     client = app.test_client()
     fill(formed, 1)
@@ -244,15 +244,15 @@ def test_who_may_only_look_sees_no_button(make_app: Any, formed: FakeAgent) -> N
     assert change(client, "alias", "10.50.0.1", address="10.50.0.9", port="lan0").status_code == 403
 
 
-def test_a_request_from_elsewhere_adds_nothing(make_app: Any, formed: FakeAgent) -> None:
+def test_cross_site_request_adds_nothing(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=True).test_client()
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 422
-    assert "aliases" not in held(formed)
+    assert "aliases" not in saved_settings(formed)
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
-def test_other_kinds_and_no_cluster(client: FlaskClient, agent: FakeAgent) -> None:
+def test_unknown_kind_and_missing_cluster_change_nothing(client: FlaskClient, agent: FakeAgent) -> None:
     assert client.get(PAGE).status_code == REDIRECT
     assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == REDIRECT
     agent.form()
@@ -276,7 +276,7 @@ def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent
     answer = change(client, "alias", "10.50.0.2", address="10.50.0.9", port="lan0", note="office")
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert [(one["address"], one["note"]) for one in held(formed)["aliases"]] == [
+    assert [(alias["address"], alias["note"]) for alias in saved_settings(formed)["aliases"]] == [
         ("10.50.0.1/32", "room <0>"),
         ("10.50.0.9/32", "office"),
         ("10.50.0.3/32", "room <2>"),
@@ -290,16 +290,16 @@ def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent
     assert wrong.status_code == 422
     assert "is entered twice" in wrong.text
     assert 'value="twice"' in wrong.text
-    held(formed)["aliases"] = held(formed)["aliases"][:1]
+    saved_settings(formed)["aliases"] = saved_settings(formed)["aliases"][:1]
     assert "1 IP alias," in client.get(PAGE).text
     assert "1 entry" in client.get(PAGE).text
 
 
 def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, formed: FakeAgent) -> None:
-    told = {"advertise": "slaac", "dns": "2001:db8:20::1"}
+    advertised = {"advertise": "slaac", "dns": "2001:db8:20::1"}
     typed = {"address": "2001:db8:20::1/64", "port": "lan0", "name": "guests"}
-    assert add(client, "network", **typed, **told).status_code == 303
-    assert held(formed)["networks"] == [{**typed, **told}]
+    assert add(client, "network", **typed, **advertised).status_code == 303
+    assert saved_settings(formed)["networks"] == [{**typed, **advertised}]
     page = client.get(PAGE).text
     assert "guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago" in page
     assert "DNS server: 2001:db8:20::1" in page
@@ -311,9 +311,9 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     assert 'value="2001:db8:20::1/64"' in form
     assert 'value="guests"' in form
     assert change(client, "network", "2001:db8:20::1", 2, **typed, advertise="dhcp").status_code == 303
-    assert held(formed)["networks"] == [{**typed, "advertise": "dhcp"}]
+    assert saved_settings(formed)["networks"] == [{**typed, "advertise": "dhcp"}]
     assert change(client, "network", "2001:db8:20::1", 3, **typed, advertise="").status_code == 303
-    assert held(formed)["networks"] == [typed]
+    assert saved_settings(formed)["networks"] == [typed]
     assert "Router advertisements:" not in client.get(PAGE).text
 
 
@@ -329,16 +329,16 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
         ("10.20.0.1/16", {"advertise": "slaac"}, "is an IPv4 network"),
     ],
 )
-def test_advertisements_that_make_no_sense_are_refused(
+def test_invalid_advertisements_are_refused(
     client: FlaskClient, formed: FakeAgent, address: str, typed: dict[str, str], message: str
 ) -> None:
-    held(formed)["networks"] = [
+    saved_settings(formed)["networks"] = [
         {"address": address, "port": "lan0", "name": ""}
         for address in ("10.20.0.1/16", "2001:db8:20::1/64", "2001:db8:30::1/60")
     ]
-    before = [dict(row) for row in held(formed)["networks"]]
+    before = [dict(row) for row in saved_settings(formed)["networks"]]
     answer = change(client, "network", address.partition("/")[0], address=address, port="lan0", **typed)
     assert answer.status_code == 422
     assert message in answer.text
     assert "<b>" not in answer.text
-    assert held(formed)["networks"] == before
+    assert saved_settings(formed)["networks"] == before

@@ -52,18 +52,18 @@ STANDING = {
 }
 
 
-def send(client: FlaskClient, path: str, revision: int = 1, **typed: str) -> Any:
+def post_form(client: FlaskClient, path: str, revision: int = 1, **typed: str) -> Any:
     return client.post(f"{PAGE}{path}", data={"base_revision": str(revision), **typed})
 
 
-def held(agent: FakeAgent) -> list[dict[str, Any]]:
+def saved_targets(agent: FakeAgent) -> list[dict[str, Any]]:
     assert agent.settings is not None
     rows: list[dict[str, Any]] = agent.settings.get("notify", [])
     return rows
 
 
 @pytest.fixture
-def told(formed: FakeAgent) -> FakeAgent:
+def with_target(formed: FakeAgent) -> FakeAgent:
     """A cluster with a target."""
     assert formed.settings is not None
     formed.settings["notify"] = [dict(ROW)]
@@ -75,17 +75,17 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "notify", *arguments], input=text)
 
 
-def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+def test_target_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
     assert "Nobody is notified of alarms yet" in client.get(PAGE).text
-    assert send(client, "/mail", **TYPED).status_code == 303
-    assert held(formed) == [{**ROW, "password": "geheim"}]
+    assert post_form(client, "/mail", **TYPED).status_code == 303
+    assert saved_targets(formed) == [{**ROW, "password": "geheim"}]
     common = {"least": "warning", "repeat_min": "5", "remind_h": "0", "enabled": "y"}
     hook = {"name": "noc", "address": "https://x.example/a?b=1", "fingerprint": "AB:" * 31 + "AB", **common}
-    assert send(client, "/webhook", revision=2, **hook, password="key").status_code == 303
-    assert send(client, "/syslog", revision=3, name="log", address="udp://192.0.2.7", **common).status_code == 303
-    assert [one["kind"] for one in held(formed)] == ["mail", "webhook", "syslog"]
-    assert held(formed)[1]["fingerprint"] == "ab" * 32
-    assert held(formed)[2]["repeat_min"] == 5
+    assert post_form(client, "/webhook", revision=2, **hook, password="key").status_code == 303
+    assert post_form(client, "/syslog", revision=3, name="log", address="udp://192.0.2.7", **common).status_code == 303
+    assert [entry["kind"] for entry in saved_targets(formed)] == ["mail", "webhook", "syslog"]
+    assert saved_targets(formed)[1]["fingerprint"] == "ab" * 32
+    assert saved_targets(formed)[2]["repeat_min"] == 5
 
 
 @pytest.mark.parametrize(
@@ -106,19 +106,19 @@ def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> No
         ("syslog", {"address": "tcp://x:99999"}, "is not a valid server address"),
     ],
 )
-def test_what_is_wrong_is_shown_and_no_password_comes_back(
+def test_errors_are_shown_without_the_password(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
-    answer = send(client, f"/{kind}", **{**TYPED, **typed})
+    answer = post_form(client, f"/{kind}", **{**TYPED, **typed})
     assert answer.status_code == 422
     assert message in answer.text
     assert "geheim" not in answer.text
-    assert not held(formed)
+    assert not saved_targets(formed)
 
 
-def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, told: FakeAgent) -> None:
+def test_target_state_is_shown_without_the_password(client: FlaskClient, with_target: FakeAgent) -> None:
     assert "Everything was delivered" in client.get(PAGE).text
-    told.notify[0] |= {"failures": 3, "error": "mail.example.com refuses <the> connection."}
+    with_target.notify[0] |= {"failures": 3, "error": "mail.example.com refuses <the> connection."}
     page = client.get(PAGE).text
     assert "Delivery failed 3 times in a row: mail.example.com refuses &lt;the&gt; connection." in page
     form = client.get(f"{PAGE}/target/night").text
@@ -127,30 +127,32 @@ def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, told
     assert client.get(f"{PAGE}/target/other").status_code != 200
 
 
-def test_a_change_keeps_the_name_and_leaves_the_password_to_the_agent(client: FlaskClient, told: FakeAgent) -> None:
+def test_a_change_keeps_the_name_and_leaves_the_password_to_the_agent(
+    client: FlaskClient, with_target: FakeAgent
+) -> None:
     changed = {**TYPED, "name": "else", "password": "", "least": "info"}
-    assert send(client, "/target/night", **changed).status_code == 303
-    assert held(told) == [{**ROW, "least": "info"}]
-    assert send(client, "/target/night", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
+    assert post_form(client, "/target/night", **changed).status_code == 303
+    assert saved_targets(with_target) == [{**ROW, "least": "info"}]
+    assert post_form(client, "/target/night", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_the_test_says_what_the_server_said(client: FlaskClient, told: FakeAgent) -> None:
-    assert send(client, "/target/night/test").status_code == 303
+def test_test_message_shows_the_servers_reply(client: FlaskClient, with_target: FakeAgent) -> None:
+    assert post_form(client, "/target/night/test").status_code == 303
     assert "delivered. It answered 200 OK." in client.get(PAGE).text
-    told.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
-    send(client, "/target/night/test")
+    with_target.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
+    post_form(client, "/target/night/test")
     (flashed,) = re.findall(r"<p [^>]*data-flash.*?</p>", client.get(PAGE).text, re.DOTALL)
     assert "not delivered. mail.example.com refuses the connection." in flashed
     assert "hsmx-bad" in flashed
     assert "✓" not in flashed
 
 
-def test_it_is_removed(client: FlaskClient, told: FakeAgent) -> None:
-    assert send(client, "/target/night/remove").status_code == 303
-    assert held(told) == []
+def test_target_is_removed(client: FlaskClient, with_target: FakeAgent) -> None:
+    assert post_form(client, "/target/night/remove").status_code == 303
+    assert saved_targets(with_target) == []
 
 
-def test_ids_are_there_once_and_each_label_has_its_field(client: FlaskClient, told: FakeAgent) -> None:
+def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient, with_target: FakeAgent) -> None:
     page = client.get(PAGE).text
     ids = re.findall(r' id="([^"]+)"', page)
     labels = re.findall(r'<label for="([^"]+)"', page)
@@ -159,46 +161,46 @@ def test_ids_are_there_once_and_each_label_has_its_field(client: FlaskClient, to
     assert "mail-address" in labels
 
 
-def test_who_may_only_look_cannot_change(make_app: Any, told: FakeAgent) -> None:
+def test_viewer_cannot_change_targets(make_app: Any, with_target: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Add a webhook" not in viewer.get(PAGE).text
     for path in ("/mail", "/target/night", "/target/night/remove", "/target/night/test"):
-        assert send(viewer, path, **TYPED).status_code == 403
+        assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_the_command_line_does_the_same(app: Flask, told: FakeAgent) -> None:
+def test_command_line_manages_targets(app: Flask, with_target: FakeAgent) -> None:
     assert "Everything was delivered" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["targets"]
     assert row["standing"]["failures"] == 0
     assert row["password"] == ""
     added = run(app, "add", "webhook", "noc", "--address", "https://x.example/", "--password-stdin", text="key\n")
     assert added.exit_code == 0, added.output
-    assert held(told)[1] == Target("noc", "webhook", "https://x.example/", password="key").as_dict()
+    assert saved_targets(with_target)[1] == Target("noc", "webhook", "https://x.example/", password="key").as_dict()
     assert run(app, "add", "webhook", "noc", "--address", "https://x.example/").exit_code == 1
     assert run(app, "add", "syslog", "log", "--address", "file:///x").exit_code == 1
     assert run(app, "change", "noc", "--least", "critical", "--off").exit_code == 0
-    assert held(told)[1]["least"] == "critical"
-    assert held(told)[1]["enabled"] is False
+    assert saved_targets(with_target)[1]["least"] == "critical"
+    assert saved_targets(with_target)[1]["enabled"] is False
     assert "It answered 200 OK." in run(app, "test", "noc").output
-    told.tested["delivered"] = False
+    with_target.tested["delivered"] = False
     assert run(app, "test", "noc").exit_code == 1
     assert run(app, "remove", "noc").exit_code == 0
-    assert len(held(told)) == 1
+    assert len(saved_targets(with_target)) == 1
 
 
-def test_other_pages_keep_them(client: FlaskClient, told: FakeAgent) -> None:
+def test_other_pages_preserve_targets(client: FlaskClient, with_target: FakeAgent) -> None:
     from flask_hsmx_cluster.networks.edit import kept
 
-    assert told.settings is not None
-    assert kept(told.settings)["notify"] == [ROW]
+    assert with_target.settings is not None
+    assert kept(with_target.settings)["notify"] == [ROW]
 
 
 def test_a_long_url_is_saved_whole(client: FlaskClient, formed: FakeAgent) -> None:
     url = f"https://x.example/workflows/{'0' * 300}?sig=x"
     assert not re.search(r'<input[^>]*maxlength[^>]*name="(address|password|recipients)"', client.get(PAGE).text)
-    assert send(client, "/webhook", **{**TYPED, "address": url}).status_code == 303
-    assert held(formed)[0]["address"] == url
+    assert post_form(client, "/webhook", **{**TYPED, "address": url}).status_code == 303
+    assert saved_targets(formed)[0]["address"] == url
 
 
 @pytest.mark.parametrize(
@@ -211,21 +213,21 @@ def test_a_long_url_is_saved_whole(client: FlaskClient, formed: FakeAgent) -> No
     ],
     ids=["address", "password", "nine", "typo"],
 )
-def test_a_refusal_is_plain_and_at_its_field(
+def test_refusal_is_readable_and_shown_at_its_field(
     client: FlaskClient, formed: FakeAgent, field: str, typed: str, message: str
 ) -> None:
-    page = send(client, "/mail", **{**TYPED, field: typed}).text
+    page = post_form(client, "/mail", **{**TYPED, field: typed}).text
     assert message in page.partition(f'id="mail-{field}-messages"')[2]
     assert "ValueError" not in page
-    assert not held(formed)
+    assert not saved_targets(formed)
 
 
-def test_page_command_and_rest_read_what_people_type(client: FlaskClient, app: Flask, formed: FakeAgent) -> None:
-    send(client, "/mail", **{**TYPED, "recipients": "Night Desk <a@example.com>; b@example.com"})
+def test_page_command_and_rest_normalise_input_alike(client: FlaskClient, app: Flask, formed: FakeAgent) -> None:
+    post_form(client, "/mail", **{**TYPED, "recipients": "Night Desk <a@example.com>; b@example.com"})
     assert run(app, "add", "syslog", "log", "--address", "192.0.2.7:514").exit_code == 0
     assert "not a valid e-mail address" in run(app, "change", "night", "--to", "night@example..com").output
     settings = client.get(f"{PREFIX}/api/settings").json["settings"]  # type: ignore[index]
-    assert (settings["notify"][0]["recipients"], held(formed)[1]["address"]) == (
+    assert (settings["notify"][0]["recipients"], saved_targets(formed)[1]["address"]) == (
         ROW["recipients"],
         "udp://192.0.2.7:514",
     )
@@ -234,7 +236,7 @@ def test_page_command_and_rest_read_what_people_type(client: FlaskClient, app: F
         body = json.dumps({"settings": settings, "base_revision": revision}).encode(encoding)
         headers = {"X-HSMX-Cluster": "1", "Content-Type": "application/json"}
         assert client.post(f"{PREFIX}/api/settings", data=body, headers=headers).status_code == 200
-    assert held(formed)[1]["address"] == "tcp://192.0.2.8:514"
+    assert saved_targets(formed)[1]["address"] == "tcp://192.0.2.8:514"
 
 
 def test_the_status_says_when_nobody_is_notified(client: FlaskClient, app: Flask, formed: FakeAgent) -> None:

@@ -39,11 +39,11 @@ TYPED = {
 }
 
 
-def send(client: FlaskClient, path: str = "", revision: int = 1, **typed: str) -> Any:
+def post_form(client: FlaskClient, path: str = "", revision: int = 1, **typed: str) -> Any:
     return client.post(f"{PAGE}{path}", data={"base_revision": str(revision), **typed})
 
 
-def held(agent: FakeAgent) -> list[dict[str, Any]]:
+def saved_connections(agent: FakeAgent) -> list[dict[str, Any]]:
     assert agent.settings is not None
     rows: list[dict[str, Any]] = agent.settings.get("pppoe", [])
     return rows
@@ -62,10 +62,10 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "pppoe", *arguments], input=text)
 
 
-def test_one_is_added(client: FlaskClient, formed: FakeAgent) -> None:
-    answer = send(client, **TYPED)
+def test_connection_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+    answer = post_form(client, **TYPED)
     assert answer.status_code == 303
-    assert held(formed) == [{**ROW, "password": "geheim"}]
+    assert saved_connections(formed) == [{**ROW, "password": "geheim"}]
 
 
 @pytest.mark.parametrize(
@@ -79,10 +79,10 @@ def test_one_is_added(client: FlaskClient, formed: FakeAgent) -> None:
         ({"port": "sync0"}, "303"),
     ],
 )
-def test_what_is_wrong_is_shown_at_its_field_and_no_password_comes_back(
+def test_errors_are_shown_at_their_fields_without_the_password(
     client: FlaskClient, formed: FakeAgent, typed: dict[str, str], message: str
 ) -> None:
-    answer = send(client, **{**TYPED, **typed})
+    answer = post_form(client, **{**TYPED, **typed})
     if message == "303":  # a cable between the gateways: odd, but allowed
         assert answer.status_code == 303
         assert "the sync link or the backup link" in client.get(PAGE).text
@@ -90,10 +90,10 @@ def test_what_is_wrong_is_shown_at_its_field_and_no_password_comes_back(
     assert answer.status_code == 422
     assert message in answer.text
     assert "geheim" not in answer.text
-    assert not held(formed)
+    assert not saved_connections(formed)
 
 
-def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_connection_state_is_shown_without_the_password(client: FlaskClient, dialled: FakeAgent) -> None:
     page = client.get(PAGE).text
     assert "Up with 10.60.0.10" in page
     assert "ppp0" in page
@@ -103,51 +103,57 @@ def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, dial
 
 
 def test_a_change_keeps_the_name_and_leaves_the_password_to_the_agent(client: FlaskClient, dialled: FakeAgent) -> None:
-    assert send(client, "/fibre", **{**TYPED, "name": "else", "password": "", "mtu": "1400"}).status_code == 303
-    assert held(dialled) == [{**ROW, "mtu": 1400}]
-    assert send(client, "/fibre", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
+    assert post_form(client, "/fibre", **{**TYPED, "name": "else", "password": "", "mtu": "1400"}).status_code == 303
+    assert saved_connections(dialled) == [{**ROW, "mtu": 1400}]
+    assert post_form(client, "/fibre", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_it_is_removed(client: FlaskClient, dialled: FakeAgent) -> None:
-    assert send(client, "/fibre/remove").status_code == 303
-    assert held(dialled) == []
+def test_connection_is_removed(client: FlaskClient, dialled: FakeAgent) -> None:
+    assert post_form(client, "/fibre/remove").status_code == 303
+    assert saved_connections(dialled) == []
 
 
-def test_it_is_connected_and_disconnected(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_connection_is_dialled_and_disconnected(client: FlaskClient, dialled: FakeAgent) -> None:
     for wish in ("disconnect", "connect"):
-        assert send(client, f"/fibre/{wish}").status_code == 303
+        assert post_form(client, f"/fibre/{wish}").status_code == 303
         assert ("pppoe", {"name": "fibre", "connect": wish == "connect"}) in dialled.calls
     dialled.refusals["pppoe"] = RequestRefused("Connections are dialled on the active gateway only.")
-    assert "active gateway only" in send(client, "/fibre/connect").text
+    assert "active gateway only" in post_form(client, "/fibre/connect").text
 
 
-def test_who_may_only_look_cannot_change(make_app: Any, dialled: FakeAgent) -> None:
+def test_viewer_cannot_change_connections(make_app: Any, dialled: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Disconnect" not in viewer.get(PAGE).text
     for path in ("", "/fibre", "/fibre/remove", "/fibre/connect"):
-        assert send(viewer, path, **TYPED).status_code == 403
+        assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_the_command_line_does_the_same(app: Flask, dialled: FakeAgent) -> None:
+def test_command_line_manages_connections(app: Flask, dialled: FakeAgent) -> None:
     assert "Up with 10.60.0.10" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["connections"]
     assert row["standing"]["state"] == "up"
     assert row["password"] == ""
     options = ("--port", "lan0", "--user", "x", "--no-default-route", "--password-stdin")
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 0
-    assert held(dialled)[1] == {**ROW, "name": "spare", "user": "x", "password": "geheim", "default_route": False}
+    assert saved_connections(dialled)[1] == {
+        **ROW,
+        "name": "spare",
+        "user": "x",
+        "password": "geheim",
+        "default_route": False,
+    }
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 1
     assert run(app, "change", "spare", "--mtu", "1400", "--off").exit_code == 0
-    assert (held(dialled)[1]["mtu"], held(dialled)[1]["enabled"]) == (1400, False)
+    assert (saved_connections(dialled)[1]["mtu"], saved_connections(dialled)[1]["enabled"]) == (1400, False)
     assert run(app, "remove", "spare").exit_code == 0
-    assert len(held(dialled)) == 1
+    assert len(saved_connections(dialled)) == 1
     assert run(app, "disconnect", "fibre").exit_code == 0
     assert ("pppoe", {"name": "fibre", "connect": False}) in dialled.calls
     assert run(app, "remove", "nobody").exit_code == 1
 
 
-def test_the_rest_api_takes_a_wish(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_rest_api_connects_and_disconnects(client: FlaskClient, dialled: FakeAgent) -> None:
     wish = {"name": "fibre", "connect": True}
     answer = client.post(f"{PREFIX}/api/pppoe", json=wish, headers={"X-HSMX-Cluster": "1"})
     assert answer.status_code == 200
@@ -162,27 +168,27 @@ def test_outside_of_a_cluster_nothing_is_done(client: FlaskClient, agent: FakeAg
 
 
 @pytest.mark.parametrize("field", ["user", "service", "concentrator"])
-def test_what_is_too_long_is_refused_and_not_cut(client: FlaskClient, formed: FakeAgent, field: str) -> None:
-    assert send(client, **{**TYPED, field: "x" * 200}).status_code == 303
-    assert held(formed)[0][field] == "x" * 200
+def test_overlong_input_is_refused_not_truncated(client: FlaskClient, formed: FakeAgent, field: str) -> None:
+    assert post_form(client, **{**TYPED, field: "x" * 200}).status_code == 303
+    assert saved_connections(formed)[0][field] == "x" * 200
     formed.form()
-    assert send(client, **{**TYPED, field: "x" * 201}).status_code == 422
-    assert held(formed) == []
+    assert post_form(client, **{**TYPED, field: "x" * 201}).status_code == 422
+    assert saved_connections(formed) == []
 
 
 @pytest.mark.parametrize("field", ["user", "password", "service", "concentrator"])
 @pytest.mark.parametrize("text", ["é" * 150, "a\tb", "a\0b", "x" * 5000])
-def test_a_text_that_pppd_cannot_take_is_told_beside_its_field(
+def test_text_invalid_for_pppd_is_refused_at_its_field(
     client: FlaskClient, formed: FakeAgent, field: str, text: str
 ) -> None:
-    answer = send(client, **{**TYPED, field: text})
+    answer = post_form(client, **{**TYPED, field: text})
     assert answer.status_code == 422
-    assert held(formed) == []
+    assert saved_connections(formed) == []
     assert "at most 200 bytes" in messages(answer.text, field)
     assert "cannot be read" not in answer.text
 
 
-def test_a_password_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgent) -> None:
+def test_undecodable_password_is_refused_with_a_message(app: Flask, formed: FakeAgent) -> None:
     arguments = ["cluster", "pppoe", "add", "fibre", "--port", "lan0", "--user", "hotel", "--password-stdin"]
     result = app.test_cli_runner().invoke(args=arguments, input=b"geh\xe9im\n")
     assert result.exit_code == 1

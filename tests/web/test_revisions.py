@@ -78,7 +78,7 @@ def text(response: Any) -> str:
     return " ".join(html.unescape(re.sub("<[^>]+>", "", response.text)).split())
 
 
-def hidden(response: Any) -> dict[str, str]:
+def hidden_fields(response: Any) -> dict[str, str]:
     fields = re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', response.text)
     return {name: html.unescape(value) for name, value in fields}
 
@@ -87,28 +87,28 @@ def unconfirmed(world: World) -> Any:
     return world.b.service.settings()["unconfirmed"]
 
 
-def test_review_save_and_confirm(client: Any, world: World) -> None:
+def test_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**MOVED, "action": "review"})
     assert "you have 60 s to confirm" in text(review)
     assert "Start-up delay 3 s → 9 s" in text(review)
     assert "Heartbeat" not in text(review)
     assert hold_s(world.a) == 3
-    assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden(review), "action": "edit"}).text
-    client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
+    assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "edit"}).text
+    client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
     assert hold_s(world.b) == 9
     assert unconfirmed(world)["within_s"] == 60
     for path in ("/", "/revisions", "/networks"):
         page = client.get(PREFIX + path)
         assert "Keep the new settings?" in text(page)
         assert "saved by anna <i>" in text(page)
-    done = client.post(f"{PREFIX}/revisions/confirm", data=hidden(page), follow_redirects=True)
+    done = client.post(f"{PREFIX}/revisions/confirm", data=hidden_fields(page), follow_redirects=True)
     assert done.request.path == f"{PREFIX}/networks"
     assert "Revision 3 is confirmed" in text(done)
     assert "Keep the new settings?" not in text(done)
     assert unconfirmed(world) is None
 
 
-def test_the_banner_polls_the_trial_alone(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_banner_polls_only_the_trial(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "apply"})
     monkeypatch.setattr(world.a.service, "status", None)
     assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
@@ -120,7 +120,7 @@ def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: 
     review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
     assert "3 s → 9 s" in text(review)
     assert "to confirm" not in text(review)
-    client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
+    client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
     assert hold_s(world.b) == 9
     assert unconfirmed(world) is None
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "3"}).status_code == 303
@@ -133,7 +133,7 @@ def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: 
     review = client.get(f"{PREFIX}/revisions/2")
     assert "9 s → 3 s" in text(review)
     assert "to confirm" not in text(review)
-    client.post(f"{PREFIX}/revisions/2", data=hidden(review))
+    client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
     assert hold_s(world.b) == 3
     assert unconfirmed(world) is None
 
@@ -147,14 +147,14 @@ def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, 
         assert unconfirmed(world) is None
 
 
-def test_a_plain_post_saves_for_good(client: Any, world: World) -> None:
+def test_plain_post_saves_without_a_trial(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     assert hold_s(world.b) == 9
     assert unconfirmed(world) is None
 
 
 @pytest.mark.parametrize("action", ["preview", "review", "try"])
-def test_the_new_address_is_linked_if_the_own_one_goes(client: Any, world: World, action: str) -> None:
+def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any, world: World, action: str) -> None:
     page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")
     assert f"You are connected through {LAN_ADDRESS}" in text(page)
     assert hold_s(world.a) == 3
@@ -171,7 +171,7 @@ def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: 
 
 
 @pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
-def test_there_is_no_preview_of_what_cannot_be_saved(client: Any, world: World, change: dict[str, str]) -> None:
+def test_invalid_form_has_no_preview(client: Any, world: World, change: dict[str, str]) -> None:
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
@@ -190,7 +190,7 @@ def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: 
     assert "cannot undo a change automatically" in text(page)
 
 
-def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
+def test_former_revision_is_restored(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     listed = text(client.get(f"{PREFIX}/revisions"))
     assert "Saved by anna <i> on A" in listed
@@ -202,14 +202,14 @@ def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -
     assert {viewer.post(f"{PREFIX}/revisions/{path}").status_code for path in ("2", "confirm", "revert")} == {403}
     review = client.get(f"{PREFIX}/revisions/2")
     assert "9 s → 3 s" in text(review)
-    client.post(f"{PREFIX}/revisions/2", data=hidden(review))
+    client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
     assert hold_s(world.b) == 3
     assert unconfirmed(world)["revision"] == 4
-    assert client.post(f"{PREFIX}/revisions/2", data=hidden(review)).status_code == 409
+    assert client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review)).status_code == 409
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
 
-def test_rest(client: Any, world: World) -> None:
+def test_rest_api_supports_trials_and_revisions(client: Any, world: World) -> None:
     def post(path: str, **body: Any) -> Any:
         return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
 
@@ -227,7 +227,7 @@ def test_rest(client: Any, world: World) -> None:
     assert unconfirmed(world) is None
 
 
-def test_command_line(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_line_supports_trials_and_revisions(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SUDO_USER", "carla")
     assert "Start-up delay: 3 s -> 9 s" in run("settings", "--set", "boot_hold_s=9", "--dry-run").output
     assert "settings confirm" in run("settings", "--set", "boot_hold_s=9", "--confirm-within", "2min").output
@@ -259,17 +259,19 @@ def test_a_failing_user_callable_stops_nothing(make_app: Callable[..., Flask], w
         make_app(user="anna")
 
 
-def test_an_alias_that_goes_is_followed_by_the_virtual_ip_of_its_interface() -> None:
+def test_removed_alias_is_replaced_by_the_virtual_ip_of_its_interface() -> None:
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
-    found = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
-    assert found["10.1.0.89"] == "10.1.0.100"
-    assert len(found) == differences.MAX_MOVES
+    moves = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
+    assert moves["10.1.0.89"] == "10.1.0.100"
+    assert len(moves) == differences.MAX_MOVES
 
 
 def save_targets(world: World, *targets: Target) -> None:
-    held = world.a.service.settings()
-    world.a.service.propose({**held["settings"], "notify": [one.as_dict() for one in targets]}, held["revision"])
+    current = world.a.service.settings()
+    world.a.service.propose(
+        {**current["settings"], "notify": [target.as_dict() for target in targets]}, current["revision"]
+    )
 
 
 def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], client: Any, world: World) -> None:
@@ -278,7 +280,8 @@ def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], 
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("revisions", "api/revisions", "notifications", "api/settings", "?tab=settings", "api/events"):
         answer = viewer.get(f"{PREFIX}/{path}")
-        assert answer.status_code == 200 and "s3cret" not in answer.text, path
+        assert answer.status_code == 200, path
+        assert "s3cret" not in answer.text, path
     listed = text(viewer.get(f"{PREFIX}/revisions"))
     assert "https://chat.example/…" in listed
     assert listed.count("URL path of chat •••••• → changed") == 2
@@ -292,9 +295,9 @@ def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], fo
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": other, "mine": False}
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("conflict", "api/settings"):
-        shown = viewer.get(f"{PREFIX}/{path}").text
-        assert "https://chat.example/" in shown
-        assert "s3cret" not in shown
+        page_text = viewer.get(f"{PREFIX}/{path}").text
+        assert "https://chat.example/" in page_text
+        assert "s3cret" not in page_text
 
 
 def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Callable[..., Flask], world: World) -> None:
@@ -314,25 +317,25 @@ def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/pppoe", data={**FIBRE, "base_revision": "2", "action": "review"})
     assert "Enter the password again" in text(review)
     assert "s3cret" not in review.text
-    client.post(f"{PREFIX}/pppoe", data={**hidden(review), "password": "s3cret", "action": "apply"})
+    client.post(f"{PREFIX}/pppoe", data={**hidden_fields(review), "password": "s3cret", "action": "apply"})
     assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"
 
 
-def pressed(page: Any, label: str) -> dict[str, str]:
+def button_fields(page: Any, label: str) -> dict[str, str]:
     """Return what the first button with a label adds to its form."""
     button = re.search(rf'<button [^>]*name="(\w+)" value="(\w+)">{label}</button>', page.text)
     assert button, label
     return {button[1]: button[2]}
 
 
-def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
+def test_entries_are_saved_on_trial(client: Any, world: World) -> None:
     def in_force() -> Any:
         return world.b.service._cluster.require_heads().applied.settings.pppoe
 
     def press(shown_at: str, label: str, path: str, fields: dict[str, str]) -> Any:
         data = {
             **fields,
-            **pressed(client.get(f"{PREFIX}/{shown_at}"), label),
+            **button_fields(client.get(f"{PREFIX}/{shown_at}"), label),
             "base_revision": world.a.service.settings()["revision"],
         }
         page = client.post(f"{PREFIX}/{path}", data=data, follow_redirects=True)
@@ -350,7 +353,7 @@ def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
         assert added.password == "s3cret"
 
 
-def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: World, tmp_path: Path) -> None:
+def test_aliases_are_imported_on_trial(client: Any, run: Any, world: World, tmp_path: Path) -> None:
     def post(address: str, **how: Any) -> Any:
         return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
 
@@ -366,7 +369,7 @@ def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: Worl
     assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
+def test_entry_commands_can_save_on_trial(app: Flask, world: World) -> None:
     for line in (
         "notify add syslog log --address udp://192.0.2.7",
         "notify change log --off",
@@ -376,7 +379,8 @@ def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
         "pppoe remove dsl",
     ):
         done = app.test_cli_runner().invoke(args=f"cluster {line} --confirm-within 5min".split(), input="pw\n")
-        assert "settings confirm" in done.output and unconfirmed(world)["within_s"] == 300, done.output
+        assert "settings confirm" in done.output, done.output
+        assert unconfirmed(world)["within_s"] == 300, done.output
 
 
 def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
@@ -387,5 +391,5 @@ def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
     page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
     assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"
     assert not world.a.service.settings()["settings"]["virtual_ips"][0].get("virtual_mac")
-    client.post(f"{PREFIX}/", data={**hidden(page), "action": "apply"})
+    client.post(f"{PREFIX}/", data={**hidden_fields(page), "action": "apply"})
     assert world.b.service.settings()["settings"]["virtual_ips"][0]["virtual_mac"]

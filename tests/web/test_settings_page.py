@@ -46,13 +46,13 @@ GOOD = {
 
 def value(page: str, name: str) -> str:
     """Return what a field shows: the value of an input, the choice of a select, the text of a textarea."""
-    if found := re.search(rf'<input[^>]*name="{name}"[^>]*>', page):
-        return unescape((re.search(r'value="([^"]*)"', found[0]) or ["", ""])[1])
-    if found := re.search(rf'<textarea[^>]*name="{name}"[^>]*>(.*?)</textarea>', page, re.S):
-        return unescape(found[1]).strip()
-    found = re.search(rf'<select[^>]*name="{name}"[^>]*>(.*?)</select>', page, re.S)
-    assert found, name
-    chosen = re.search(r"<option selected value=\"([^\"]*)\"", found[1])
+    if result := re.search(rf'<input[^>]*name="{name}"[^>]*>', page):
+        return unescape((re.search(r'value="([^"]*)"', result[0]) or ["", ""])[1])
+    if result := re.search(rf'<textarea[^>]*name="{name}"[^>]*>(.*?)</textarea>', page, re.S):
+        return unescape(result[1]).strip()
+    result = re.search(rf'<select[^>]*name="{name}"[^>]*>(.*?)</select>', page, re.S)
+    assert result, name
+    chosen = re.search(r"<option selected value=\"([^\"]*)\"", result[1])
     return unescape(chosen[1]) if chosen else ""
 
 
@@ -70,7 +70,7 @@ def save(client: Any, **changes: str) -> Any:
 # ---- looking ----
 
 
-def test_the_network_of_guests_is_not_cut_because_the_other_gateway_is_off(formed: FakeAgent) -> None:
+def test_guest_network_is_not_shown_as_cut_when_the_peer_is_off(formed: FakeAgent) -> None:
     status = formed.verb_status()
     status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
     status["peer"]["role"] = "unknown"
@@ -80,14 +80,14 @@ def test_the_network_of_guests_is_not_cut_because_the_other_gateway_is_off(forme
     assert diagram(status)["network"]["state"] == "down"
 
 
-def test_an_address_that_the_kernel_refuses_is_not_said_to_answer(formed: FakeAgent) -> None:
+def test_address_refused_by_the_kernel_is_not_shown_as_answering(formed: FakeAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     status = formed.verb_status() | {"virtual_ips": vips}
     assert "gateway-a answers on 10.0.0.100." in words.details(status)
     assert "gateway-a answers on no virtual IP." in words.details({**status, "virtual_ips": vips[1:]})
 
 
-def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     for text in (
         "gateway-a answers on 10.0.0.100.",
@@ -102,7 +102,7 @@ def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
             assert value(page, name) == text, name
 
 
-def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> None:
+def test_passive_gateway_shows_the_same_state(client: Any, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.peer = {**peer_status(), "role": "active"}
     assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
@@ -116,12 +116,12 @@ def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> N
         ({"role": "active"}, "reports that it is active too"),
     ],
 )
-def test_the_other_one(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
+def test_page_shows_the_peers_state(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
     formed.peer = {**peer_status(), **peer}
     assert text in client.get(PREFIX + "/").text
 
 
-def test_alarms_and_cut_cables(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     formed.alarms = [
         {"key": "cut", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Plug it in.", "since_s": 61}
@@ -145,7 +145,7 @@ def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> N
         assert "'\"><b>" not in text
 
 
-def test_ports_are_those_that_exist(client: Any, formed: FakeAgent) -> None:
+def test_form_offers_the_existing_ports(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
     assert offered
@@ -154,7 +154,7 @@ def test_ports_are_those_that_exist(client: Any, formed: FakeAgent) -> None:
     assert 'href="/network/settings"' in page
 
 
-def test_agent_absent(client: Any) -> None:
+def test_page_reports_an_absent_agent(client: Any) -> None:
     for path in ("/", "/events", "/failover", "/create", "/join", "/conflict"):
         answer = client.get(PREFIX + path)
         assert answer.status_code == 503
@@ -166,7 +166,7 @@ def test_agent_absent(client: Any) -> None:
 # ---- saving ----
 
 
-def test_save(client: Any, formed: FakeAgent) -> None:
+def test_form_saves_the_settings(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         heartbeat_ms="200",
@@ -185,7 +185,7 @@ def test_save(client: Any, formed: FakeAgent) -> None:
     assert "Saved as revision 2 and in force on both gateways." in client.get(PREFIX + "/").text
 
 
-def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_saving_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.delivered = False
     save(client)
     page = client.get(PREFIX + "/").text
@@ -243,7 +243,7 @@ FIELD_CHECKS = [
 
 
 @pytest.mark.parametrize(("name", "text", "message"), FIELD_CHECKS)
-def test_field_checks_lose_nothing(client: Any, formed: FakeAgent, name: str, text: str, message: str) -> None:
+def test_field_errors_keep_the_input(client: Any, formed: FakeAgent, name: str, text: str, message: str) -> None:
     typed = {name.replace("-", "__"): text, "vip1__address": "10.0.0.77/24", "vip1__port": "lan0"}
     answer = save(client, **typed)
     assert answer.status_code == 422
@@ -269,7 +269,7 @@ WHOLE_FORM_CHECKS = [
 
 
 @pytest.mark.parametrize(("changes", "name", "message"), WHOLE_FORM_CHECKS)
-def test_whole_form_checks_stand_beside_the_field(
+def test_cross_field_errors_are_shown_beside_the_field(
     client: Any, formed: FakeAgent, changes: Any, name: str, message: str
 ) -> None:
     answer = save(client, **changes)
@@ -283,7 +283,7 @@ def test_off_subnet_is_allowed_when_ticked(client: Any, formed: FakeAgent) -> No
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
-def test_findings_of_the_agent_stand_beside_the_field(client: Any, formed: FakeAgent) -> None:
+def test_agent_findings_are_shown_beside_the_field(client: Any, formed: FakeAgent) -> None:
     formed.findings = [
         Finding("virtual_ip_in_use", "02:11 answers for 10.0.0.100.", "Find it.", "virtual_ips.0.address"),
         Finding("x", "The other end is odd.", "", f"links.sync.{PEER_ID}.address"),
@@ -296,13 +296,13 @@ def test_findings_of_the_agent_stand_beside_the_field(client: Any, formed: FakeA
     assert messages(answer.text, "sync-mine-address") == ""
 
 
-def test_second_virtual_ip_alone_is_found(client: Any, formed: FakeAgent) -> None:
+def test_finding_is_shown_at_the_second_virtual_ip_if_only_it_is_filled(client: Any, formed: FakeAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
     assert "Enter the virtual IP" in messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
-def test_refused_by_the_agent(client: Any, formed: FakeAgent) -> None:
+def test_agent_refusal_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.refusals["propose"] = PeerUnavailable("gateway-b did not confirm.", "Try again.")
     answer = save(client, heartbeat_ms="150")
     assert answer.status_code == 502
@@ -310,7 +310,7 @@ def test_refused_by_the_agent(client: Any, formed: FakeAgent) -> None:
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
-def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
+def test_concurrent_change_is_reported(client: Any, formed: FakeAgent) -> None:
     formed.settings = {
         **cluster_settings(),
         "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
@@ -327,12 +327,12 @@ def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
-def test_hostile_base_revision(client: Any, formed: FakeAgent, revision: str) -> None:
+def test_invalid_base_revision_is_refused(client: Any, formed: FakeAgent, revision: str) -> None:
     assert save(client, base_revision=revision).status_code == 409
     assert "propose" not in dict(formed.calls)
 
 
-def test_check_without_saving(client: Any, formed: FakeAgent) -> None:
+def test_check_button_saves_nothing(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
     assert "Both clocks agree." in answer.text
     assert value(answer.text, "heartbeat_ms") == "150"
@@ -353,7 +353,7 @@ def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
 # ---- the virtual IP moves while the page is open ----
 
 
-def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAgent) -> None:
+def test_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         node="b" * 32,
@@ -370,7 +370,7 @@ def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAge
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
 
 
-def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_reflects_readiness(client: Any, formed: FakeAgent) -> None:
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "would not work now" not in parts["plan_failover"]
     formed.alarms = [{"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1}]
@@ -378,7 +378,7 @@ def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: 
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeAgent) -> None:
+def test_cut_path_shows_no_old_measurements(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
@@ -415,16 +415,16 @@ def test_fetch_takes_the_address_in_the_subnet_of_this_column(client: Any, forme
     assert "lan0" in client.get(PREFIX + "/peer-ports", query_string={"lan0": "<nonsense>"}).json["unmatched"]
 
 
-def test_fetch_as_json(client: Any, formed: FakeAgent) -> None:
+def test_peer_ports_are_served_as_json(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[0] = port("lan0", "10.1.0.2/24", "10.0.0.2/24")
     formed.peer_ports[1] = port("sync0", "10.5.0.1/24", "10.6.0.1/24")
-    found = client.get(PREFIX + "/peer-ports").json
-    assert found["matched"] == {"lan0": "10.0.0.2/24"}
-    assert set(found["unmatched"]) == {"sync0", "back0", "spare0"}
-    assert found["only_there"] == ["backup1"]
+    result = client.get(PREFIX + "/peer-ports").json
+    assert result["matched"] == {"lan0": "10.0.0.2/24"}
+    assert set(result["unmatched"]) == {"sync0", "back0", "spare0"}
+    assert result["only_there"] == ["backup1"]
 
 
-def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_fetch_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
@@ -435,7 +435,7 @@ def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None
 # ---- actions ----
 
 
-def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_describes_the_effect(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/failover").text
     assert "gateway-a releases 10.0.0.100" in page
     assert "gateway-b takes over 10.0.0.100" in page
@@ -443,14 +443,14 @@ def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
 
-def test_fail_over_refused(client: Any, formed: FakeAgent) -> None:
+def test_refused_failover_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.peer = None
     answer = client.post(PREFIX + "/failover")
     assert answer.status_code == 409
     assert "There is nobody to fail over to." in answer.text
 
 
-def test_maintenance(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_is_switched_on_and_off(client: Any, formed: FakeAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
     assert formed.maintenance_s == 900
@@ -461,7 +461,7 @@ def test_maintenance(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "1e99"}).status_code == 409
 
 
-def test_leave(client: Any, formed: FakeAgent) -> None:
+def test_gateway_leaves_the_cluster(client: Any, formed: FakeAgent) -> None:
     assert "gateway-b continues alone" in client.get(PREFIX + "/leave").text
     client.post(PREFIX + "/leave", data={"force": "y"})
     assert formed.calls[-1] == ("leave", {"force": True})
@@ -477,7 +477,7 @@ def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, p
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
-def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: Any, formed: FakeAgent) -> None:
+def test_leave_page_suggests_replacing_a_dead_peer(client: Any, formed: FakeAgent) -> None:
     formed.peer["role"] = "unknown"
     page = unescape(client.get(PREFIX + "/leave").text)
     assert "If it is off, no gateway answers on 10.0.0.100 any more" in page
@@ -485,7 +485,7 @@ def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: An
     assert f'href="{PREFIX}/replace"' in page
 
 
-def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent) -> None:
+def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None:
     formed.role = "standalone"
     formed.peer = None
     formed.alarms = [
@@ -505,7 +505,7 @@ def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent)
     assert "tried again every few seconds" in page
 
 
-def test_conflict(client: Any, formed: FakeAgent) -> None:
+def test_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
     theirs = copy.deepcopy(cluster_settings())
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
@@ -521,7 +521,7 @@ def test_conflict(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_what_is_kept_stands_in_the_column_of_its_gateway(client: Any, formed: FakeAgent, mine: bool) -> None:
+def test_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
     """On a gateway that stood by, the other one's settings are in force, and its own are kept beside them."""
     beside = copy.deepcopy(cluster_settings())
     beside["advanced"]["heartbeat_ms"] = 250
@@ -531,7 +531,7 @@ def test_what_is_kept_stands_in_the_column_of_its_gateway(client: Any, formed: F
     assert (page.index("250 ms") < page.index("100 ms")) == mine
 
 
-def test_no_id_stands_twice_on_a_page(make_app: Any, formed: FakeAgent) -> None:
+def test_element_ids_are_unique_on_a_page(make_app: Any, formed: FakeAgent) -> None:
     client = make_app().test_client()
     for path in ("/", "/failover", "/maintenance", "/leave", "/events"):
         page = client.get(PREFIX + path).text
@@ -542,11 +542,11 @@ def test_no_id_stands_twice_on_a_page(make_app: Any, formed: FakeAgent) -> None:
 
 def kinds_recorded() -> set[str]:
     """Return the kinds of events that this version records, from its source."""
-    found = set()
+    result = set()
     for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
                 called = getattr(node.func, "attr", getattr(node.func, "id", ""))
                 if called in ("record", "note", "DataEvent", "Notice"):
-                    found.add(first.value)
-    return found
+                    result.add(first.value)
+    return result

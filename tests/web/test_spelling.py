@@ -16,7 +16,7 @@ TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0
 ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at in (7, 8)]
 
 
-def test_the_page_shows_what_it_will_add(client: FlaskClient, formed: FakeAgent) -> None:
+def test_page_previews_the_aliases_to_add(client: FlaskClient, formed: FakeAgent) -> None:
     url = f"{PREFIX}/networks/add/list"
     data = {"list-base_revision": "1", "list-lines": TABLE}
     page = client.post(url, data={**data, "preview": "1"}).text
@@ -30,7 +30,7 @@ def test_the_page_shows_what_it_will_add(client: FlaskClient, formed: FakeAgent)
     assert "Line 3: 10.0.0.8 is entered twice" in again.text
 
 
-def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
+def test_command_previews_the_aliases_to_add(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
     assert "10.0.0.8/24" in result.stdout
     assert "“Owner”" in result.stderr
@@ -41,7 +41,7 @@ def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
 
-def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, formed: FakeAgent) -> None:
+def test_unquoted_arguments_work_and_listed_lines_can_be_removed(app: Flask, formed: FakeAgent) -> None:
     for line in (
         "add 10.20.0.1 255.255.0.0 LAN0",
         "add 2001:DB8::1/64@lan0 --advertise slaac",
@@ -58,7 +58,7 @@ def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, form
     assert run(app, "list").stdout == "No entries.\n"
 
 
-def test_times_have_units(app: Flask, formed: FakeAgent) -> None:
+def test_times_accept_units(app: Flask, formed: FakeAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
     assert held(formed)["advanced"]["heartbeat_ms"] == 200

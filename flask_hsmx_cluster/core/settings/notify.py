@@ -132,13 +132,13 @@ def syslog_server(target: Target) -> tuple[str, str, int]:
     return (url.scheme, *_host_and_port(url, _SYSLOG_PORTS[url.scheme]))
 
 
-def _host_and_port(url: SplitResult, usual: int) -> tuple[str, int]:
+def _host_and_port(url: SplitResult, default_port: int) -> tuple[str, int]:
     """Return host and port of a URL that has nothing else."""
     host = url.hostname or ""
-    known = host and host.isascii() and all(sign.isalnum() or sign in ".:-_%" for sign in host)
+    known = host and host.isascii() and all(char.isalnum() or char in ".:-_%" for char in host)
     if not known or host.startswith("-") or url.path or url.query or url.fragment or "@" in url.netloc:
         raise ValueError("no host, or more than a host and a port")
-    port = usual if url.port is None else url.port
+    port = default_port if url.port is None else url.port
     if not 0 < port < 65536:
         raise ValueError("no port")
     return host, port

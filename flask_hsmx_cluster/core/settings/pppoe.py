@@ -54,16 +54,16 @@ class Connection:
         :raises ConfigError: it is not. The message names the field, never its value.
         """
         try:
-            found = read(cls, row)
+            connection = read(cls, row)
         except ValueError as error:
             raise ConfigError(f"A PPPoE connection is malformed: {error}.") from None
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", found.name):
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", connection.name):
             raise ConfigError("A PPPoE connection has an invalid name.")
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", found.port):
-            raise ConfigError(f"{found.name}: the interface name is invalid.")
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", connection.port):
+            raise ConfigError(f"{connection.name}: the interface name is invalid.")
         for key in ("user", "password", "service", "concentrator"):
-            if len(getattr(found, key).encode()) > LONGEST:
-                raise ConfigError(f"{found.name}: the {key} is too long or contains unprintable characters.")
-        if not MTU[0] <= found.mtu <= MTU[2]:
-            raise ConfigError(f"{found.name}: the MTU must be from 576 to 1500.")
-        return found
+            if len(getattr(connection, key).encode()) > LONGEST:
+                raise ConfigError(f"{connection.name}: the {key} is too long or contains unprintable characters.")
+        if not MTU[0] <= connection.mtu <= MTU[2]:
+            raise ConfigError(f"{connection.name}: the MTU must be from 576 to 1500.")
+        return connection

@@ -9,8 +9,8 @@ from tests.unit.gateways import settings_of_one
 
 
 def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
-    there = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
-    monkeypatch.setattr(manager, "managers_of", lambda _settings: there)
+    managers = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
+    monkeypatch.setattr(manager, "managers_of", lambda _settings: managers)
     settings = from_dict(settings_of_one())
     interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))
     assert "manages lan0" in interfaces.watch()
@@ -19,7 +19,7 @@ def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
     interfaces.watch()
     assert interfaces.alarm_status() == before
     assert before[0]["key"] == "port_managed"
-    there.clear()
+    managers.clear()
     assert interfaces.watch() == "nothing else configures the network"
     assert interfaces.alarm_status() == []
     settings = None

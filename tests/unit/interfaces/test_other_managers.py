@@ -48,7 +48,7 @@ def networkd(root: Path, network: str, state: str = "configured") -> Path:
     )
 
 
-def test_nothing_else_is_there(tmp_path: Path) -> None:
+def test_no_manager_is_found_on_a_bare_system(tmp_path: Path) -> None:
     assert find_managers(PORTS, ADDRESSES, tree(tmp_path)) == []
     assert find_managers(PORTS, ADDRESSES, tmp_path / "nowhere") == []
 
@@ -58,11 +58,11 @@ def test_networkd_removes_foreign_addresses_unless_told_to_keep_them(tmp_path: P
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd", ("lan0",), ("lan0",), True)]
     for word, removes in (("yes", ()), ("static", ("lan0",)), ("no", ("lan0",)), ("true", ())):
         networkd(tmp_path, f"[Network]\nKeepConfiguration = {word}\n")
-        (found,) = find_managers(PORTS, ADDRESSES, root)
-        assert found.removes == removes, word
+        (result,) = find_managers(PORTS, ADDRESSES, root)
+        assert result.removes == removes, word
 
 
-def test_networkds_drop_ins_count_the_last_one_most(tmp_path: Path) -> None:
+def test_last_networkd_drop_in_wins(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\nKeepConfiguration=no\n")
     tree(root, **{"run__systemd__network__20-lan.network.d__50.conf": "[Network]\nKeepConfiguration=yes\n"})
     assert find_managers(PORTS, ADDRESSES, root)[0].removes == ()
@@ -73,12 +73,12 @@ def test_networkds_drop_ins_count_the_last_one_most(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("state", ["unmanaged", "pending", "initialized", "linger", ""])
-def test_a_port_that_networkd_leaves_alone(tmp_path: Path, state: str) -> None:
+def test_port_unmanaged_by_networkd_is_not_reported(tmp_path: Path, state: str) -> None:
     root = networkd(tmp_path, "[Network]\n", state)
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd")]
 
 
-def test_what_a_daemon_that_has_ended_left_behind_says_nothing(tmp_path: Path) -> None:
+def test_state_files_of_a_stopped_daemon_are_ignored(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     (root / "proc/77/comm").write_text("cat\n")
     assert find_managers(PORTS, ADDRESSES, root) == []
@@ -86,13 +86,13 @@ def test_what_a_daemon_that_has_ended_left_behind_says_nothing(tmp_path: Path) -
     assert find_managers(PORTS, ADDRESSES, root)[0].managed == ("lan0",), "/proc may hide it"
 
 
-def test_ports_of_another_network_namespace_are_not_theirs(tmp_path: Path) -> None:
+def test_ports_in_another_network_namespace_are_not_reported(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     (root / "proc/1/net/dev").write_text("head\n  eth0: 1\n")
     assert find_managers(PORTS, ADDRESSES, root)[0].managed == ()
 
 
-def test_network_manager(tmp_path: Path) -> None:
+def test_ports_managed_by_network_manager_are_reported(tmp_path: Path) -> None:
     root = tree(
         tmp_path,
         **{
@@ -101,11 +101,11 @@ def test_network_manager(tmp_path: Path) -> None:
             "run__NetworkManager__devices__4": "[device]\nmanaged=false\n",
         },
     )
-    (found,) = find_managers(PORTS, ADDRESSES, root)
-    assert (found.managed, found.removes) == (("lan0",), ("lan0",))
+    (result,) = find_managers(PORTS, ADDRESSES, root)
+    assert (result.managed, result.removes) == (("lan0",), ("lan0",))
 
 
-def test_a_link_whose_address_needs_a_carrier(tmp_path: Path) -> None:
+def test_link_address_that_depends_on_the_carrier_is_reported(tmp_path: Path) -> None:
     early = "[Link]\nRequiredForOnline=no\n[Network]\nAddress=192.168.254.1/30\nConfigureWithoutCarrier=yes\n"
     for text, ports in (
         (early, ()),
@@ -117,12 +117,12 @@ def test_a_link_whose_address_needs_a_carrier(tmp_path: Path) -> None:
         ("[Network]\nDHCP=yes\n", ()),  # another link's address is on this port
     ):
         root = networkd(tmp_path, text)
-        (found,) = find_managers({}, (), root, {"lan0": 3}, ["192.168.254.1", "192.168.254.2"])
-        assert found.needs_carrier == ports, text
-        assert [one.key for one in check_managers([found], False)] == ["link_needs_carrier"] * len(ports)
+        (result,) = find_managers({}, (), root, {"lan0": 3}, ["192.168.254.1", "192.168.254.2"])
+        assert result.needs_carrier == ports, text
+        assert [finding.key for finding in check_managers([result], False)] == ["link_needs_carrier"] * len(ports)
 
 
-def test_a_link_that_network_manager_gives_up_without_a_carrier(tmp_path: Path) -> None:
+def test_link_that_network_manager_drops_without_a_carrier_is_reported(tmp_path: Path) -> None:
     managed = "[device]\nmanaged=true\n"
     root = tree(tmp_path, proc__9__comm="NetworkManager\n", run__NetworkManager__devices__3=managed)
     assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ("lan0",)
@@ -130,7 +130,7 @@ def test_a_link_that_network_manager_gives_up_without_a_carrier(tmp_path: Path) 
     assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ()
 
 
-def test_shared_addresses_in_others_files(tmp_path: Path) -> None:
+def test_shared_addresses_in_other_programs_files_are_reported(tmp_path: Path) -> None:
     root = tree(
         tmp_path,
         **{
@@ -140,13 +140,13 @@ def test_shared_addresses_in_others_files(tmp_path: Path) -> None:
             "etc__network__interfaces": "iface lan0 inet static\n  # address 10.0.0.100\n  address 10.0.0.10\n",
         },
     )
-    (found,) = find_managers(PORTS, ADDRESSES, root)
-    assert found == OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))
+    (result,) = find_managers(PORTS, ADDRESSES, root)
+    assert result == OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))
     (root / "etc/netplan/01.yaml").write_text("network: {renderer: networkd}\n")
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
 
 
-def test_pipes_links_and_long_files_hold_nobody_up(tmp_path: Path) -> None:
+def test_pipes_symlinks_and_long_files_do_not_block(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     for name in ("run/systemd/netif/links/3", "etc/netplan/a.yaml", "proc/77/comm"):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -160,7 +160,7 @@ def test_pipes_links_and_long_files_hold_nobody_up(tmp_path: Path) -> None:
 
 @given(st.binary(max_size=300), st.sampled_from(["NETWORK_FILE=", "ADMIN_STATE=configured\nNETWORK_FILE=/etc/", ""]))
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_hostile_content_survives(tmp_path: Path, content: bytes, head: str) -> None:
+def test_hostile_file_content_raises_no_error(tmp_path: Path, content: bytes, head: str) -> None:
     root = networkd(tmp_path, "[Network]\n")
     tree(root, proc__9__comm="NetworkManager", etc__netplan__a="")
     for name in (
@@ -172,11 +172,11 @@ def test_hostile_content_survives(tmp_path: Path, content: bytes, head: str) -> 
     ):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_bytes(head.encode() + content)
-    names = {one.name for one in find_managers(PORTS, ADDRESSES, root)}
+    names = {manager.name for manager in find_managers(PORTS, ADDRESSES, root)}
     assert names == {"systemd-networkd", "NetworkManager", "netplan"}
 
 
-def test_no_more_is_searched_than_a_moment_allows(tmp_path: Path) -> None:
+def test_amount_of_searched_text_is_bounded(tmp_path: Path) -> None:
     files = {f"etc__netplan__{at:02}.yaml": "x" * MAX_BYTES for at in range(MAX_SEARCHED // MAX_BYTES)}
     root = tree(tmp_path, **files, **{"etc__netplan__98.yaml": "fd00::100"})
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
@@ -184,15 +184,15 @@ def test_no_more_is_searched_than_a_moment_allows(tmp_path: Path) -> None:
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))]
 
 
-def test_a_file_whose_name_can_be_none_is_passed_over(tmp_path: Path) -> None:
+def test_file_with_an_invalid_name_is_skipped(tmp_path: Path) -> None:
     root = networkd(tmp_path, "")
     links = tmp_path / "run/systemd/netif/links/3"
     links.write_text("ADMIN_STATE=configured\nNETWORK_FILE=/run/systemd/network/\0x.network\n")
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd", ("lan0",), ("lan0",), True)]
 
 
-def test_what_is_found_is_told_with_a_remedy_and_blocks_nothing() -> None:
-    found = list(
+def test_findings_are_warnings_with_a_remedy() -> None:
+    result = list(
         check_managers(
             [
                 OtherManager("systemd-networkd", ("lan0",), ("lan0",), True),
@@ -202,14 +202,19 @@ def test_what_is_found_is_told_with_a_remedy_and_blocks_nothing() -> None:
             routes=True,
         )
     )
-    assert [(one.key, one.blocking) for one in found] == [("port_managed", False), ("address_listed", False)]
-    assert "addresses and routes" in found[0].text
-    assert "KeepConfiguration=yes" in found[0].remedy
+    assert [(finding.key, finding.blocking) for finding in result] == [
+        ("port_managed", False),
+        ("address_listed", False),
+    ]
+    assert "addresses and routes" in result[0].text
+    assert "KeepConfiguration=yes" in result[0].remedy
 
 
-def test_a_port_that_is_advertised_and_does_not_forward_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_advertised_port_without_forwarding_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     forwards = {"lan0": False, "lan1": True, "lan2": None}
     monkeypatch.setattr(other_managers, "forwards", lambda name, version: forwards[name])
     rows = [{"address": f"fd00:0:0:{at}::1/64", "port": f"lan{at}", "advertise": "slaac"} for at in range(3)]
     findings = list(check_forwarding(from_dict(settings_of_one(networks=rows))))
-    assert [(one.key, one.text.split()[0], one.blocking) for one in findings] == [("not_forwarding", "lan0", False)]
+    assert [(finding.key, finding.text.split()[0], finding.blocking) for finding in findings] == [
+        ("not_forwarding", "lan0", False)
+    ]

@@ -38,38 +38,38 @@ class Machine:
         return self.hand.ports[0]["addresses"]  # type: ignore[no-any-return]
 
     def change(self, *addresses: str) -> None:
-        with self.own.change(stated(*addresses)):
+        with self.own.change(wanted_on_wan(*addresses)):
             pass
 
 
-def stated(*addresses: str) -> dict[str, tuple[Any, ...]]:
+def wanted_on_wan(*addresses: str) -> dict[str, tuple[Any, ...]]:
     return {"wan0": tuple(map(ip_interface, addresses))} if addresses else {}
 
 
-def test_the_new_one_comes_before_the_old_one_goes(tmp_path: Path) -> None:
+def test_new_address_is_added_before_the_old_one_is_removed(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
-    with machine.own.change(stated("203.0.113.3/29")):
+    with machine.own.change(wanted_on_wan("203.0.113.3/29")):
         assert machine.addresses == ["203.0.113.9/29", "203.0.113.3/29"], "what binds to either works meanwhile"
     assert machine.addresses == ["203.0.113.3/29"]
     assert machine.events == [("own_addresses", ["wan0: 203.0.113.3/29"])]
 
 
-def test_what_cannot_be_put_in_force_leaves_all_as_it_was(tmp_path: Path) -> None:
+def test_failed_change_is_rolled_back(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
-    with pytest.raises(KeyError), machine.own.change(stated("203.0.113.3/29")):
+    with pytest.raises(KeyError), machine.own.change(wanted_on_wan("203.0.113.3/29")):
         raise KeyError
     assert machine.addresses == ["203.0.113.9/29"]
     assert not (tmp_path / FILE).exists()
     machine.hand.refuse = "203.0.113.4/29"
-    with pytest.raises(NetworkError), machine.own.change(stated("203.0.113.3/29", "203.0.113.4/29")):
+    with pytest.raises(NetworkError), machine.own.change(wanted_on_wan("203.0.113.3/29", "203.0.113.4/29")):
         pytest.fail("nothing is put in force")
     assert machine.addresses == ["203.0.113.9/29"]
     assert machine.events == []
 
 
-def test_an_ipv6_address_whose_prefix_length_was_to_change_is_there_again(tmp_path: Path) -> None:
+def test_rollback_restores_an_ipv6_prefix_length(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29", "2001:db8:9::2/64")
-    with pytest.raises(KeyError), machine.own.change(stated("2001:db8:9::2/56")):
+    with pytest.raises(KeyError), machine.own.change(wanted_on_wan("2001:db8:9::2/56")):
         assert machine.addresses == ["203.0.113.9/29", "2001:db8:9::2/56"], "the kernel has only one of the two"
         raise KeyError
     machine.hand.refuse = "203.0.113.4/29"
@@ -78,13 +78,13 @@ def test_an_ipv6_address_whose_prefix_length_was_to_change_is_there_again(tmp_pa
     assert sorted(machine.addresses) == ["2001:db8:9::2/64", "203.0.113.9/29"]
 
 
-def test_what_could_not_be_entered_is_not_replaced(tmp_path: Path) -> None:
+def test_address_that_the_settings_cannot_hold_is_not_replaced(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29", "240.0.0.1/24")
     machine.change("203.0.113.3/29")
     assert machine.addresses == ["240.0.0.1/24", "203.0.113.3/29"]
 
 
-def test_in_another_cluster_a_port_is_named_first_once_more(tmp_path: Path) -> None:
+def test_port_is_adopted_anew_in_another_cluster(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.own.leave()
@@ -94,28 +94,28 @@ def test_in_another_cluster_a_port_is_named_first_once_more(tmp_path: Path) -> N
     assert machine.addresses == ["203.0.113.4/29"]
 
 
-def test_it_is_set_again_after_a_boot_and_what_the_host_brings_back_goes(tmp_path: Path) -> None:
+def test_boot_restores_the_address_and_removes_the_replaced_one(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.change("203.0.113.4/29")
     for back in ("203.0.113.9/29", "203.0.113.3/29"):
         machine.addresses[:] = [back]
         machine.start()
-        assert machine.own.restore(stated("203.0.113.4/29")) == "set again"
+        assert machine.own.restore(wanted_on_wan("203.0.113.4/29")) == "set again"
         assert machine.addresses == ["203.0.113.4/29"]
-    assert machine.own.restore(stated("203.0.113.4/29")) == "in place"
+    assert machine.own.restore(wanted_on_wan("203.0.113.4/29")) == "in place"
 
 
-def test_what_it_neither_set_nor_replaced_stays(tmp_path: Path) -> None:
+def test_unrelated_addresses_are_left_alone(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.addresses.append("198.51.100.1/24")
     machine.change("203.0.113.4/29")
-    assert machine.own.restore(stated("203.0.113.4/29")) == "in place"
+    assert machine.own.restore(wanted_on_wan("203.0.113.4/29")) == "in place"
     assert machine.addresses == ["198.51.100.1/24", "203.0.113.4/29"]
 
 
-def test_a_port_that_is_left_to_the_host_again_keeps_what_it_has(tmp_path: Path) -> None:
+def test_port_returned_to_the_host_keeps_its_addresses(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.change()
@@ -131,11 +131,11 @@ def test_a_change_that_a_crash_interrupted_is_finished_at_the_start(tmp_path: Pa
     machine.change("203.0.113.3/29")
     machine.addresses.append("203.0.113.4/29")  # set, and in force in the node store; then the power failed
     machine.start()
-    machine.own.restore(stated("203.0.113.4/29"))
+    machine.own.restore(wanted_on_wan("203.0.113.4/29"))
     assert machine.addresses == ["203.0.113.4/29"]
 
 
-def test_a_full_disk_stops_nothing_that_is_in_force(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_does_not_stop_applied_addresses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
 
     def refuse(*_arguments: object) -> None:
@@ -145,24 +145,26 @@ def test_a_full_disk_stops_nothing_that_is_in_force(tmp_path: Path, monkeypatch:
     machine.change("203.0.113.3/29")
     assert "203.0.113.3/29" in machine.addresses
     assert machine.events[0][0] == "own_addresses_failed"
-    assert machine.own.restore(stated("203.0.113.3/29")) == "set again"
+    assert machine.own.restore(wanted_on_wan("203.0.113.3/29")) == "set again"
     assert machine.addresses == ["203.0.113.3/29"]
 
 
-def test_a_port_that_comes_later_gets_its_address_then(tmp_path: Path) -> None:
+def test_port_that_appears_later_gets_its_address(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.change("203.0.113.3/29")
     ports = [machine.hand.ports.pop()]
-    assert machine.own.restore(stated("203.0.113.3/29")).startswith("waits: This gateway has no interface wan0")
-    machine.own.restore(stated("203.0.113.3/29"))
+    assert machine.own.restore(wanted_on_wan("203.0.113.3/29")).startswith("waits: This gateway has no interface wan0")
+    machine.own.restore(wanted_on_wan("203.0.113.3/29"))
     assert [kind for kind, _evidence in machine.events] == ["own_addresses", "own_addresses_failed"], "told once"
     ports[0]["addresses"].clear()
     machine.hand.ports += ports
-    assert machine.own.restore(stated("203.0.113.3/29")) == "set again"
+    assert machine.own.restore(wanted_on_wan("203.0.113.3/29")) == "set again"
     assert machine.addresses == ["203.0.113.3/29"]
 
 
-def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_firmware_that_sets_addresses_itself_reads_them_from_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses.HOST_TIMEOUT_S", 0)
     machine = Machine(tmp_path, "203.0.113.9/29", by_host=True)
     machine.change("203.0.113.3/29")
@@ -174,7 +176,7 @@ def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, mo
     assert read()["in_cluster"] is True
     assert machine.hand.acts == []
     assert machine.addresses == ["203.0.113.9/29"]
-    with pytest.raises(KeyError), machine.own.change(stated("203.0.113.4/29")):
+    with pytest.raises(KeyError), machine.own.change(wanted_on_wan("203.0.113.4/29")):
         assert read()["ports"] == {"wan0": ["203.0.113.4/29"]}
         raise KeyError
     assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}
@@ -189,15 +191,15 @@ def test_a_firmware_that_sets_them_itself_is_told_by_the_file(tmp_path: Path, mo
     "content",
     ["", "{", "[]", "[" * 100_000, "9" * 5000, '{"in_cluster": true, "ports": {"wan0": ["x"]}, "replaced": {}}'],
 )
-def test_a_damaged_file_stops_nothing(tmp_path: Path, content: str) -> None:
+def test_damaged_address_file_is_tolerated(tmp_path: Path, content: str) -> None:
     (tmp_path / FILE).write_text(content)
     machine = Machine(tmp_path, "203.0.113.9/29")
-    machine.own.restore(stated("203.0.113.3/29"))
+    machine.own.restore(wanted_on_wan("203.0.113.3/29"))
     assert machine.addresses == ["203.0.113.3/29"]
 
 
-def test_no_pipe_is_waited_for(tmp_path: Path) -> None:
+def test_pipe_in_place_of_the_address_file_does_not_block(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / FILE)
     machine = Machine(tmp_path, "203.0.113.9/29")
-    machine.own.restore(stated("203.0.113.3/29"))
+    machine.own.restore(wanted_on_wan("203.0.113.3/29"))
     assert machine.addresses == ["203.0.113.3/29"]

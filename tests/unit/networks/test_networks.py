@@ -39,8 +39,8 @@ def alias(text: str, name: str = "lan0", note: str = "") -> Alias:
     return Alias(ip_interface(text), name, note)
 
 
-def found(settings: Settings, ports: Any = WITH_VLAN, blocking: bool = True) -> dict[str, str]:
-    return {one.field: one.key for one in rules.check(settings, ports) if one.blocking is blocking}
+def finding_keys(settings: Settings, ports: Any = WITH_VLAN, blocking: bool = True) -> dict[str, str]:
+    return {finding.field: finding.key for finding in rules.check(settings, ports) if finding.blocking is blocking}
 
 
 ADVERTISED = replace(FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac", dns=ip_address("2001:db8:20::1"))))
@@ -49,18 +49,18 @@ ADVERTISED = replace(FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac",
 # The form
 
 
-def test_router_advertisements_survive_their_dict_form_and_need_a_version_that_knows_them() -> None:
+def test_router_advertisements_round_trip_and_need_a_newer_protocol() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(ADVERTISED)))) == ADVERTISED
     assert (ADVERTISED.protocol, FULL.protocol) == (4, 2)
     off = to_dict(replace(ADVERTISED, networks=(GUESTS, GUESTS6)))
     assert off == to_dict(FULL), "switched off they are what they were"
 
 
-def test_they_survive_their_dict_form() -> None:
+def test_networks_survive_a_json_round_trip() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
 
 
-def test_settings_without_them_are_what_they_were() -> None:
+def test_settings_without_networks_keep_their_json_form() -> None:
     """The digest of a revision that a former version stored and signed, as that version computed it."""
     revision = revisions.draft(None, GOOD, A, "A", "2026-01-01T00:00:00+00:00", KEY)
     assert revision.digest == "fcbabae5b0e58dccaa50479442c030db17df1d55d0884c772e47698b9ff46723"
@@ -91,7 +91,7 @@ def test_settings_without_them_are_what_they_were() -> None:
         {"networks": [{"address": "2001:db8::1/64", "port": "lan0", "advertise": "slaac", "dns": ["2001:db8::1"]}]},
     ],
 )
-def test_what_is_malformed_is_refused(wrong: dict[str, Any]) -> None:
+def test_malformed_networks_are_refused(wrong: dict[str, Any]) -> None:
     with pytest.raises(ChecksFailed):
         from_dict({**to_dict(GOOD), **wrong})
 
@@ -107,12 +107,12 @@ JUNK = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from(["networks", "aliases", "routes"]), JUNK))
-def test_nothing_else_than_a_refusal_comes_of_junk(junk: dict[str, Any]) -> None:
+def test_junk_input_raises_only_refusals(junk: dict[str, Any]) -> None:
     try:
         settings = from_dict({**to_dict(GOOD), **junk})
     except ChecksFailed:
         return
-    assert all(one.text and one.text.endswith(".") for one in rules.check(settings, PORTS))
+    assert all(finding.text and finding.text.endswith(".") for finding in rules.check(settings, PORTS))
 
 
 # The rules
@@ -129,24 +129,26 @@ def test_nothing_else_than_a_refusal_comes_of_junk(junk: dict[str, Any]) -> None
     ],
 )
 def test_advertisements_that_no_guest_could_use_are_refused(network: Network, field: str, key: str) -> None:
-    assert found(replace(FULL, networks=(network,), routes=())) == {f"networks.0.{field}": key}
+    assert finding_keys(replace(FULL, networks=(network,), routes=())) == {f"networks.0.{field}": key}
 
 
 def test_advertised_networks_of_a_port_fit_into_a_packet() -> None:
-    assert found(ADVERTISED) == {}
+    assert finding_keys(ADVERTISED) == {}
     wide = Network(ip_interface("2001:db8:30::1/60"), "lan0.100", advertise="dhcp")
-    assert found(replace(FULL, networks=(wide,), routes=())) == {}, "DHCPv6 gives addresses in any network"
-    many = tuple(
+    assert finding_keys(replace(FULL, networks=(wide,), routes=())) == {}, "DHCPv6 gives addresses in any network"
+    settings_with_aliases = tuple(
         Network(ip_interface(f"2001:db8:{at:x}::1/64"), "lan0.100", advertise="slaac")
         for at in range(1, MAX_ADVERTISED + 3)
     )
-    assert found(replace(FULL, networks=many, routes=())) == {f"networks.{MAX_ADVERTISED}.advertise": "count"}
+    assert finding_keys(replace(FULL, networks=settings_with_aliases, routes=())) == {
+        f"networks.{MAX_ADVERTISED}.advertise": "count"
+    }
 
 
 @pytest.mark.parametrize(
     ("destination", "via"), [("2001:db8:77::/64", "2001:db8:20::9%lan0"), ("2001:db8:77::%lan0/64", "2001:db8:20::9")]
 )
-def test_no_address_of_a_route_names_a_port(destination: str, via: str) -> None:
+def test_route_addresses_with_a_zone_are_refused(destination: str, via: str) -> None:
     """The kernel is not told one: nothing that comes in may bring it."""
     rows = [{"destination": destination, "via": via, "port": None}]
     with pytest.raises(ChecksFailed, match="cannot be read"):
@@ -154,25 +156,25 @@ def test_no_address_of_a_route_names_a_port(destination: str, via: str) -> None:
 
 
 @pytest.mark.parametrize("via", ["10.20.255.255", "10.20.0.0", "2001:db8:20::"])
-def test_no_router_has_the_address_of_a_whole_network(via: str) -> None:
+def test_router_must_not_be_a_network_address(via: str) -> None:
     route = Route(ip_network("10.77.0.0/16" if "." in via else "2001:db8:77::/64"), ip_address(via))
-    assert found(replace(FULL, routes=(route,))) == {"routes.0.via": "via"}
+    assert finding_keys(replace(FULL, routes=(route,))) == {"routes.0.via": "via"}
 
 
-def test_good_ones_have_no_findings() -> None:
+def test_valid_networks_have_no_findings() -> None:
     assert rules.check(FULL, WITH_VLAN) == []
     assert rules.check(FULL) == []
 
 
-def test_an_address_is_entered_once() -> None:
+def test_duplicate_shared_address_is_refused() -> None:
     more = (alias("10.0.0.7/24"), alias("10.20.0.1/32", "lan0.100"), alias("10.0.0.100/32"))
     twice = replace(FULL, aliases=(PRINTER, *more))
-    assert found(twice) == dict.fromkeys((f"aliases.{at}.address" for at in (1, 2, 3)), "duplicate")
+    assert finding_keys(twice) == dict.fromkeys((f"aliases.{at}.address" for at in (1, 2, 3)), "duplicate")
 
 
-def test_no_gateways_own_address_is_shared() -> None:
-    assert found(replace(GOOD, aliases=(alias("10.0.0.2/32"),))) == {"aliases.0.address": "is_own"}
-    assert found(replace(GOOD, networks=(Network(ip_interface("10.0.0.1/24"), "lan0"),))) == {
+def test_own_address_cannot_be_shared() -> None:
+    assert finding_keys(replace(GOOD, aliases=(alias("10.0.0.2/32"),))) == {"aliases.0.address": "is_own"}
+    assert finding_keys(replace(GOOD, networks=(Network(ip_interface("10.0.0.1/24"), "lan0"),))) == {
         "networks.0.address": "is_own"
     }
 
@@ -181,27 +183,27 @@ def test_no_gateways_own_address_is_shared() -> None:
 def test_a_network_is_on_one_port_only(text: str) -> None:
     more = replace(FULL, aliases=(), networks=(GUESTS, Network(ip_interface(text), "lan0.200")))
     ports = {node: [*ports, port("lan0.200", "")] for node, ports in WITH_VLAN.items()}
-    assert found(replace(more, routes=()), ports) == {"networks.1.address": "subnet_overlap"}
+    assert finding_keys(replace(more, routes=()), ports) == {"networks.1.address": "subnet_overlap"}
 
 
-def test_but_addresses_of_a_ports_own_network_are_fine_on_it() -> None:
-    assert found(replace(GOOD, aliases=(alias("10.0.0.77/24"),), networks=())) == {}
+def test_shared_address_in_its_ports_own_subnet_is_accepted() -> None:
+    assert finding_keys(replace(GOOD, aliases=(alias("10.0.0.77/24"),), networks=())) == {}
 
 
-def test_a_port_that_one_gateway_lacks_is_told_and_stops_nothing() -> None:
+def test_port_missing_on_one_gateway_gives_a_warning() -> None:
     one_lacks = {**WITH_VLAN, B: PORTS[B]}
-    assert found(FULL, one_lacks) == {}
-    assert found(FULL, one_lacks, blocking=False) == {"networks.0.port": "port_missing"}
+    assert finding_keys(FULL, one_lacks) == {}
+    assert finding_keys(FULL, one_lacks, blocking=False) == {"networks.0.port": "port_missing"}
     (finding,) = rules.check(FULL, one_lacks)
     assert finding.text == "B has no interface lan0.100, so 10.20.0.1/16 would be missing while it is active."
 
 
 def test_a_port_that_no_gateway_has_is_refused() -> None:
-    assert found(FULL, PORTS) == {"networks.0.port": "port_missing"}
+    assert finding_keys(FULL, PORTS) == {"networks.0.port": "port_missing"}
 
 
-def test_no_client_is_on_the_cable_between_the_gateways() -> None:
-    assert found(replace(GOOD, aliases=(alias("10.66.0.1/32", "sync0"),)), blocking=False) == {
+def test_shared_address_on_a_link_port_is_reported() -> None:
+    assert finding_keys(replace(GOOD, aliases=(alias("10.66.0.1/32", "sync0"),)), blocking=False) == {
         "aliases.0.port": "on_cable"
     }
 
@@ -217,8 +219,8 @@ def test_no_client_is_on_the_cable_between_the_gateways() -> None:
         (alias("10.0.0.7/32", "lan0", "x" * 65), "note"),
     ],
 )
-def test_each_field_is_checked(wrong: Alias, field: str) -> None:
-    assert f"aliases.0.{field}" in found(replace(GOOD, aliases=(wrong,)))
+def test_each_network_field_is_validated(wrong: Alias, field: str) -> None:
+    assert f"aliases.0.{field}" in finding_keys(replace(GOOD, aliases=(wrong,)))
 
 
 @pytest.mark.parametrize(
@@ -233,7 +235,7 @@ def test_each_field_is_checked(wrong: Alias, field: str) -> None:
     ],
 )
 def test_a_route_goes_through_a_shared_network(route: Route, field: str) -> None:
-    assert f"routes.0.{field}" in found(replace(FULL, routes=(route,)))
+    assert f"routes.0.{field}" in finding_keys(replace(FULL, routes=(route,)))
 
 
 @pytest.mark.parametrize(
@@ -248,40 +250,40 @@ def test_a_route_goes_through_a_shared_network(route: Route, field: str) -> None
         ("10.9.1.0/24", False),
     ],
 )
-def test_no_route_takes_the_other_gateway_off_its_link(destination: str, refused: bool) -> None:
+def test_route_must_not_divert_the_link_to_the_peer(destination: str, refused: bool) -> None:
     route = replace(UPSTREAM, destination=ip_network(destination))
-    assert found(replace(FULL, routes=(route,))) == ({"routes.0.destination": "destination"} if refused else {})
+    assert finding_keys(replace(FULL, routes=(route,))) == ({"routes.0.destination": "destination"} if refused else {})
 
 
-def test_of_a_thousand_mistakes_the_first_few_are_told() -> None:
+def test_only_the_first_findings_of_many_are_reported() -> None:
     wrong = replace(GOOD, aliases=tuple(alias("127.0.0.5/32") for _ in range(1000)))
     findings = rules.check(wrong, WITH_VLAN)
     assert len(findings) < 40
-    assert "Further problems of this kind: 990." in {one.text for one in findings}
+    assert "Further problems of this kind: 990." in {finding.text for finding in findings}
 
 
 # Size and storage
 
 
-def many(count: int, note: str = "room 1234") -> Settings:
+def settings_with_aliases(count: int, note: str = "room 1234") -> Settings:
     addresses = (f"10.{50 + at // 65536}.{at // 256 % 256}.{at % 256}/32" for at in range(1, count + 1))
     return replace(GOOD, aliases=tuple(alias(text, "lan0", note) for text in addresses))
 
 
 def test_two_thousand_aliases_fit_into_every_message() -> None:
-    settings = many(MAX_ALIASES)
-    assert found(settings) == {}
+    settings = settings_with_aliases(MAX_ALIASES)
+    assert finding_keys(settings) == {}
     head = RevisionState(revisions.draft(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE)
     other = revisions.draft(head, replace(settings, routes=()), B, "B", "now", KEY)
-    told = json.dumps(revisions.offer(replace(head, conflict=other)).to_dict())
-    assert len(told) < MAX_MESSAGE
+    message = json.dumps(revisions.offer(replace(head, conflict=other)).to_dict())
+    assert len(message) < MAX_MESSAGE
     assert 4 * MAX_MESSAGE / 3 + 1024 < MAX_LINE
-    assert Offer.from_dict(json.loads(told), [KEY]).applied == head.applied
+    assert Offer.from_dict(json.loads(message), [KEY]).applied == head.applied
 
 
-def test_the_longest_settings_allowed_fit_too() -> None:
+def test_largest_allowed_settings_fit_into_a_message() -> None:
     assert 2 * MAX_SIZE + 70 * revisions.MAX_LINEAGE + 4096 < MAX_MESSAGE
-    assert found(many(MAX_ALIASES, "\u4e2d" * 60))["aliases"] == "too_large"
+    assert finding_keys(settings_with_aliases(MAX_ALIASES, "\u4e2d" * 60))["aliases"] == "too_large"
 
 
 @pytest.fixture
@@ -290,7 +292,7 @@ def path() -> Iterator[Path]:
         yield root / "node.sqlite"
 
 
-def test_they_survive_a_restart(path: Path) -> None:
+def test_networks_survive_a_restart(path: Path) -> None:
     store = NodeStore(path)
     revision_state = RevisionState(revisions.draft(None, ADVERTISED, A, "A", "now", KEY))
     store.save_revision_state(revision_state, [KEY])
@@ -303,34 +305,34 @@ def test_they_survive_a_restart(path: Path) -> None:
 # A mixed pair
 
 
-def edited(world: World) -> tuple[dict[str, Any], int]:
-    held = world.a.service.settings()
-    return {**held["settings"], "aliases": [{"address": "10.0.0.7/32", "port": "lan0"}]}, held["revision"]
+def settings_edit(world: World) -> tuple[dict[str, Any], int]:
+    current = world.a.service.settings()
+    return {**current["settings"], "aliases": [{"address": "10.0.0.7/32", "port": "lan0"}]}, current["revision"]
 
 
-def test_both_gateways_hold_them(world: World) -> None:
-    assert world.a.service.propose(*edited(world))["delivered"]
+def test_saved_networks_reach_both_gateways(world: World) -> None:
+    assert world.a.service.propose(*settings_edit(world))["delivered"]
     assert world.b.service.settings()["settings"]["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
 
 
-def test_a_gateway_of_a_former_version_is_to_be_updated_first(world: World) -> None:
-    facts = world.a.store.peer()
-    assert facts is not None
-    world.a.store.set_peer(replace(facts, protocol=1))
+def test_networks_are_refused_until_an_older_peer_is_updated(world: World) -> None:
+    peer_info = world.a.store.peer()
+    assert peer_info is not None
+    world.a.store.set_peer(replace(peer_info, protocol=1))
     with pytest.raises(ChecksFailed, match="does not know all of these settings"):
-        world.a.service.propose(*edited(world))
+        world.a.service.propose(*settings_edit(world))
     assert "aliases" not in world.a.service.settings()["settings"]
-    settings, revision = edited(world)
+    settings, revision = settings_edit(world)
     del settings["aliases"]
     settings["advanced"]["heartbeat_ms"] = 200
     assert world.a.service.propose(settings, revision)["delivered"], "anything else can be changed"
 
 
-def test_who_does_not_know_them_cannot_take_settings_over_without_them() -> None:
+def test_older_version_cannot_adopt_settings_by_dropping_networks() -> None:
     """What a former version does when it is given such settings: it reads what it knows, and the signature is wrong."""
-    told = revisions.draft(None, FULL, A, "A", "now", KEY).to_dict()
+    message = revisions.draft(None, FULL, A, "A", "now", KEY).to_dict()
     for key in ("networks", "aliases", "routes"):
-        del told["settings"][key]
+        del message["settings"][key]
     with pytest.raises(RevisionRefused) as refused:
-        Revision.from_dict(told).verify([KEY])
+        Revision.from_dict(message).verify([KEY])
     assert refused.value.reason == "signature"

@@ -28,20 +28,20 @@ LOG = Target("log", "syslog", "udp://[2001:db8::7]", enabled=False)
 FULL = replace(GOOD, notify=(MAIL, HOOK, LOG))
 
 
-def found(*targets: Target) -> dict[str, str]:
-    return {one.field: one.key for one in rules.check(replace(GOOD, notify=targets), PORTS)}
+def finding_keys(*targets: Target) -> dict[str, str]:
+    return {finding.field: finding.key for finding in rules.check(replace(GOOD, notify=targets), PORTS)}
 
 
-def test_they_survive_their_dict_form_and_settings_without_them_are_what_they_were() -> None:
+def test_targets_round_trip_and_are_omitted_when_unused() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
     assert "notify" not in to_dict(GOOD)
     assert (GOOD.protocol, FULL.protocol) == (1, 4)
 
 
-def test_good_ones_are_taken() -> None:
-    assert found(MAIL, HOOK, LOG) == {}
+def test_valid_targets_are_accepted() -> None:
+    assert finding_keys(MAIL, HOOK, LOG) == {}
     for address in ("unix:/dev/log", "tcp://192.0.2.7:601"):
-        assert found(replace(LOG, address=address)) == {}
+        assert finding_keys(replace(LOG, address=address)) == {}
     assert config.mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
     assert config.syslog_server(LOG) == ("udp", "2001:db8::7", 514)
 
@@ -95,12 +95,12 @@ def test_good_ones_are_taken() -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused_at_its_field(target: Target, changes: dict[str, Any], field: str) -> None:
-    assert set(found(replace(target, **changes))) == {f"notify.0.{field}"}
+def test_invalid_target_is_refused_at_its_field(target: Target, changes: dict[str, Any], field: str) -> None:
+    assert set(finding_keys(replace(target, **changes))) == {f"notify.0.{field}"}
 
 
-def test_two_of_a_name_are_refused() -> None:
-    assert found(MAIL, replace(HOOK, name="night")) == {"notify.1.name": "duplicate"}
+def test_duplicate_target_names_are_refused() -> None:
+    assert finding_keys(MAIL, replace(HOOK, name="night")) == {"notify.1.name": "duplicate"}
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_two_of_a_name_are_refused() -> None:
         {"recipients": ["a@b"] * 99},
     ],
 )
-def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[str, Any]) -> None:
+def test_malformed_targets_are_refused_without_quoting_the_password(changes: dict[str, Any]) -> None:
     data = to_dict(FULL)
     data["notify"][0] |= changes
     with pytest.raises(ChecksFailed) as refused:
@@ -125,16 +125,16 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
     assert "secret" not in json.dumps(refused.value.as_dict())
 
 
-def test_no_password_is_in_what_people_see() -> None:
-    shown = without_passwords(to_dict(FULL))
-    assert SECRET not in json.dumps(shown)
+def test_displayed_settings_contain_no_password() -> None:
+    masked = without_passwords(to_dict(FULL))
+    assert SECRET not in json.dumps(masked)
     assert SECRET not in repr(FULL)
-    assert any("monitor.example.com" in text for text in differences.lines(shown).values())
+    assert any("monitor.example.com" in text for text in differences.lines(masked).values())
 
 
-def test_a_stored_password_goes_nowhere_else() -> None:
-    shown = without_passwords(to_dict(FULL))
-    assert from_dict(with_stored_credentials(shown, FULL)) == FULL
+def test_stored_password_is_not_reused_for_another_account() -> None:
+    masked = without_passwords(to_dict(FULL))
+    assert from_dict(with_stored_credentials(masked, FULL)) == FULL
     for change in (
         {"address": "evil.example"},
         {"user": "x"},
@@ -142,12 +142,12 @@ def test_a_stored_password_goes_nowhere_else() -> None:
         {"kind": "webhook"},
         {"fingerprint": "00" * 32},
     ):
-        moved = {**shown, "notify": [{**shown["notify"][0], **change}]}
+        moved = {**masked, "notify": [{**masked["notify"][0], **change}]}
         assert with_stored_credentials(moved, FULL)["notify"][0]["password"] == "", change
-    assert [one.field for one in rules.missing(from_dict(shown))] == ["notify.0.password"]
+    assert [finding.field for finding in rules.missing(from_dict(masked))] == ["notify.0.password"]
 
 
-def test_the_store_keeps_them(tmp_path: Path) -> None:
+def test_node_store_keeps_targets(tmp_path: Path) -> None:
     revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.db")
     store.save_revision_state(revision_state, [KEY])

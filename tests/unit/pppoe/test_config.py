@@ -28,22 +28,22 @@ SPARE = Connection("spare", "lan0", "hotel2", "x", mtu=1400, default_route=False
 FULL = replace(GOOD, pppoe=(LINE, SPARE))
 
 
-def found(*connections: Connection, blocking: bool = True) -> dict[str, str]:
+def finding_keys(*connections: Connection, blocking: bool = True) -> dict[str, str]:
     checked = rules.check(replace(GOOD, pppoe=connections), PORTS)
-    return {one.field: one.key for one in checked if one.blocking is blocking}
+    return {finding.field: finding.key for finding in checked if finding.blocking is blocking}
 
 
-def test_they_survive_their_dict_form() -> None:
+def test_connections_survive_a_json_round_trip() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
 
 
-def test_settings_without_them_are_what_they_were() -> None:
+def test_settings_without_connections_keep_their_json_form() -> None:
     assert "pppoe" not in to_dict(GOOD)
     assert (GOOD.protocol, FULL.protocol) == (1, 3)
 
 
-def test_good_ones_are_taken() -> None:
-    assert found(LINE, SPARE) == {}
+def test_valid_connections_are_accepted() -> None:
+    assert finding_keys(LINE, SPARE) == {}
 
 
 @pytest.mark.parametrize(
@@ -58,15 +58,15 @@ def test_good_ones_are_taken() -> None:
         ({"mtu": 100}, "mtu", "mtu"),
     ],
 )
-def test_what_makes_no_sense_is_refused_at_its_field(changes: dict[str, Any], field: str, key: str) -> None:
-    assert found(replace(LINE, **changes)) == {f"pppoe.0.{field}": key}
+def test_invalid_connection_is_refused_at_its_field(changes: dict[str, Any], field: str, key: str) -> None:
+    assert finding_keys(replace(LINE, **changes)) == {f"pppoe.0.{field}": key}
 
 
-def test_two_of_a_name_and_two_default_routes_are_refused() -> None:
+def test_duplicate_names_and_two_default_routes_are_refused() -> None:
     other = replace(LINE, name="other")
-    assert found(LINE, LINE) == {"pppoe.1.name": "duplicate"}
-    assert found(LINE, other) == {"pppoe.1.default_route": "default_route"}
-    assert found(LINE, replace(other, enabled=False)) == {}
+    assert finding_keys(LINE, LINE) == {"pppoe.1.name": "duplicate"}
+    assert finding_keys(LINE, other) == {"pppoe.1.default_route": "default_route"}
+    assert finding_keys(LINE, replace(other, enabled=False)) == {}
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_two_of_a_name_and_two_default_routes_are_refused() -> None:
         {"more": "topsecret"},
     ],
 )
-def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[str, Any]) -> None:
+def test_malformed_connections_are_refused_without_quoting_the_password(changes: dict[str, Any]) -> None:
     data = to_dict(FULL)
     data["pppoe"][0] |= changes
     with pytest.raises(ChecksFailed) as refused:
@@ -90,22 +90,22 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
     assert "secret" not in json.dumps(refused.value.as_dict())
 
 
-def test_no_password_is_in_what_people_see() -> None:
-    shown = without_passwords(to_dict(FULL))
-    assert [row["password"] for row in shown["pppoe"]] == ["", ""]
+def test_displayed_settings_contain_no_password() -> None:
+    masked = without_passwords(to_dict(FULL))
+    assert [row["password"] for row in masked["pppoe"]] == ["", ""]
     assert SECRET not in repr(FULL)
     assert SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
-    assert any("hotel@provider.example" in text for text in differences.lines(shown).values())
+    assert any("hotel@provider.example" in text for text in differences.lines(masked).values())
 
 
 def test_an_empty_password_stands_for_the_stored_one() -> None:
-    shown = without_passwords(to_dict(FULL))
-    assert from_dict(with_stored_credentials(shown, FULL)) == FULL
-    shown["pppoe"][0]["port"] = "sync0"
-    assert with_stored_credentials(shown, FULL)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
+    masked = without_passwords(to_dict(FULL))
+    assert from_dict(with_stored_credentials(masked, FULL)) == FULL
+    masked["pppoe"][0]["port"] = "sync0"
+    assert with_stored_credentials(masked, FULL)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
 
 
-def test_the_store_keeps_them_for_its_own_user_only(tmp_path: Path) -> None:
+def test_node_store_keeps_connections_readable_only_by_its_owner(tmp_path: Path) -> None:
     path = tmp_path / "node.db"
     store = NodeStore(path)
     revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
@@ -121,9 +121,9 @@ def test_the_store_keeps_them_for_its_own_user_only(tmp_path: Path) -> None:
 # Two gateways
 
 
-def with_line(world: World, **changes: Any) -> tuple[dict[str, Any], int]:
-    held = world.a.service.settings()
-    return {**held["settings"], "pppoe": [{**vars(LINE), **changes}]}, held["revision"]
+def settings_with_connection(world: World, **changes: Any) -> tuple[dict[str, Any], int]:
+    current = world.a.service.settings()
+    return {**current["settings"], "pppoe": [{**vars(LINE), **changes}]}, current["revision"]
 
 
 def stored(world: World) -> Settings:
@@ -132,26 +132,31 @@ def stored(world: World) -> Settings:
     return revision_state.applied.settings
 
 
-def test_both_gateways_keep_the_password_and_neither_tells_it(world: World) -> None:
-    assert world.a.service.propose(*with_line(world))["delivered"]
+def test_both_gateways_store_the_password_and_never_return_it(world: World) -> None:
+    assert world.a.service.propose(*settings_with_connection(world))["delivered"]
     assert stored(world).pppoe == (LINE,)
-    told = [world.b.service.settings(), world.b.service.status(), world.b.service.events(), world.b.service.preflight()]
-    assert json.dumps(SECRET)[1:-1] not in json.dumps(told)
-    assert "geim" not in json.dumps(told)
-    settings, revision = with_line(world, password="", mtu=1400)
+    replies = [
+        world.b.service.settings(),
+        world.b.service.status(),
+        world.b.service.events(),
+        world.b.service.preflight(),
+    ]
+    assert json.dumps(SECRET)[1:-1] not in json.dumps(replies)
+    assert "geim" not in json.dumps(replies)
+    settings, revision = settings_with_connection(world, password="", mtu=1400)
     assert world.a.service.propose(settings, revision)["delivered"]
     assert stored(world).pppoe == (replace(LINE, mtu=1400),)
 
 
 def test_a_new_connection_needs_its_password(world: World) -> None:
     with pytest.raises(ChecksFailed) as refused:
-        world.a.service.propose(*with_line(world, password=""))
-    assert [one.field for one in refused.value.findings] == ["pppoe.0.password"]
+        world.a.service.propose(*settings_with_connection(world, password=""))
+    assert [finding.field for finding in refused.value.findings] == ["pppoe.0.password"]
 
 
-def test_a_gateway_of_a_former_version_is_to_be_updated_first(world: World) -> None:
-    facts = world.a.store.peer()
-    assert facts is not None
-    world.a.store.set_peer(replace(facts, protocol=2))
+def test_connections_are_refused_until_an_older_peer_is_updated(world: World) -> None:
+    peer_info = world.a.store.peer()
+    assert peer_info is not None
+    world.a.store.set_peer(replace(peer_info, protocol=2))
     with pytest.raises(ChecksFailed, match="does not know all of these settings"):
-        world.a.service.propose(*with_line(world))
+        world.a.service.propose(*settings_with_connection(world))

@@ -39,24 +39,24 @@ class Wire:
 
     def receive(self) -> list[Frame]:
         os.read(self._reader, 4096)
-        found = self.waiting
+        replies = self.waiting
         self.waiting = []
-        return found
+        return replies
 
     def close(self) -> None:
         os.close(self._reader)
         os.close(self._writer)
 
 
-def test_all_ports_at_once_and_each_address_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(devices, "PROBES_PER_S", 1000)
     monkeypatch.setattr(devices, "LAST_ANSWER_S", 0.01)
     mac = bytes.fromhex(GUEST.replace(":", ""))
     lan = Wire({b"ask 2": AddressClaim(mac, "10.0.0.2"), b"ask 3": AddressClaim(mac, "10.0.0.99")})
     wan = Wire({b"ask 8": AddressClaim(mac, "10.0.0.8")})
     probes = {"lan0": [(f"10.0.0.{n}", f"ask {n}".encode()) for n in range(1, 5)], "lan1": [("10.0.0.8", b"ask 8")]}
-    found = ask_for_many({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
-    assert found == {("lan0", "10.0.0.2"): {GUEST}, ("lan1", "10.0.0.8"): {GUEST}}, "only what was asked for"
+    replies = ask_for_many({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
+    assert replies == {("lan0", "10.0.0.2"): {GUEST}, ("lan1", "10.0.0.8"): {GUEST}}, "only what was asked for"
     assert lan.sent == [b"ask 1", b"ask 2", b"ask 3", b"ask 4"]
     assert wan.sent == [b"ask 8"]
     lan.close()
@@ -71,44 +71,46 @@ def aliases(count: int, port: str = "lan0") -> list[tuple[str, Alias]]:
     return [(f"aliases.{n}", Alias(ip_interface(f"10.1.{n // 200}.{n % 200 + 1}/32"), port)) for n in range(count)]
 
 
-def test_of_many_on_a_port_the_first_are_looked_for() -> None:
-    asked: list[dict[str, int]] = []
+def test_only_the_first_addresses_of_a_port_are_probed() -> None:
+    probed: list[dict[str, int]] = []
 
     def probe(wanted: dict[str, list[str]]) -> dict[tuple[str, str], list[str]]:
-        asked.append({port: len(some) for port, some in wanted.items()})
+        probed.append({port: len(some) for port, some in wanted.items()})
         return {("lan1", "10.1.0.1"): [GUEST]}
 
     new = [*aliases(address_conflicts.MAX_PROBED + 7), *aliases(3, "lan1")]
-    (found,) = address_conflicts.check_shared(new, probe)  # type: ignore[arg-type]
-    assert asked == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}]
+    (replies,) = address_conflicts.check_shared(new, probe)  # type: ignore[arg-type]
+    assert probed == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}]
     assert address_conflicts.unprobed(new) == 7
-    assert found.key == "address_in_use"
-    assert found.field == "aliases.0.address"
-    assert GUEST in found.text
+    assert replies.key == "address_in_use"
+    assert replies.field == "aliases.0.address"
+    assert GUEST in replies.text
 
 
-def test_a_port_that_cannot_be_probed_is_told_and_nothing_new_asks_for_nothing() -> None:
+def test_failed_probe_is_reported_and_no_new_address_means_no_probe() -> None:
     def probe(_wanted: object) -> dict[tuple[str, str], list[str]]:
         raise NetworkError("no", "Mend it.")
 
-    assert [one.key for one in address_conflicts.check_shared(aliases(1), probe)] == ["probe_failed"]
+    assert [finding.key for finding in address_conflicts.check_shared(aliases(1), probe)] == ["probe_failed"]
     assert list(address_conflicts.check_shared([], probe)) == []
 
 
-def test_only_what_is_new_is_looked_for_when_settings_are_saved(world: World) -> None:
+def test_saving_probes_only_new_addresses(world: World) -> None:
     service = world.a.service
     heartbeat = world.a.heartbeat
 
     def save(*addresses: str) -> dict[str, object]:
-        held = service.settings()
+        current = service.settings()
         rows = [{"address": address, "port": "lan0"} for address in addresses]
-        return service.propose({**held["settings"], "aliases": rows}, held["revision"])
+        return service.propose({**current["settings"], "aliases": rows}, current["revision"])
 
     assert save("10.0.0.7/32")["unprobed"] == 0
     heartbeat.guests = {"10.0.0.7": GUEST, "10.0.0.8": GUEST, "10.0.0.9": world.b.heartbeat.mac}
     with pytest.raises(ChecksFailed) as failed:
         save("10.0.0.7/32", "10.0.0.8/32")
-    assert [(one.key, one.field) for one in failed.value.findings] == [("address_in_use", "aliases.1.address")]
+    assert [(finding.key, finding.field) for finding in failed.value.findings] == [
+        ("address_in_use", "aliases.1.address")
+    ]
     save("10.0.0.7/32", "10.0.0.9/32")  # the other gateway answers for what moves
     assert heartbeat.probed[0] == {"lan0": ["10.0.0.7"]}
     assert heartbeat.probed[-1] == {"lan0": ["10.0.0.9"]}

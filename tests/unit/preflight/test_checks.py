@@ -41,116 +41,123 @@ FACTS_A = Facts(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port("lan0
 FACTS_B = replace(FACTS_A, node_id=B, name="B")
 
 
-def one(findings: Iterator[Finding]) -> Finding:
-    (found,) = findings
-    assert found.text
-    assert found.remedy
-    return found
+def only_finding(findings: Iterator[Finding]) -> Finding:
+    (finding,) = findings
+    assert finding.text
+    assert finding.remedy
+    return finding
 
 
-def nothing(findings: Iterator[Finding]) -> None:
+def assert_no_findings(findings: Iterator[Finding]) -> None:
     assert list(findings) == []
 
 
-def test_disk_space(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_disk_space_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     usage = type("Usage", (), {"free": 49 * 1024 * 1024})
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: usage())
-    assert one(checks.check_disk("/x")).key == "disk_space"
+    assert only_finding(checks.check_disk("/x")).key == "disk_space"
     usage.free = 51 * 1024 * 1024
-    nothing(checks.check_disk("/x"))
+    assert_no_findings(checks.check_disk("/x"))
 
 
-def test_heartbeat_port_in_use() -> None:
+def test_heartbeat_port_in_use_is_reported() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", 0))
         taken = other.getsockname()[1]
-        assert one(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
-        nothing(checks.check_heartbeat_port(["127.0.0.2", "192.0.2.1"], taken))
-    nothing(checks.check_heartbeat_port(["127.0.0.1"], taken))
+        assert only_finding(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
+        assert_no_findings(checks.check_heartbeat_port(["127.0.0.2", "192.0.2.1"], taken))
+    assert_no_findings(checks.check_heartbeat_port(["127.0.0.1"], taken))
 
 
-def test_no_carrier() -> None:
+def test_missing_carrier_is_reported() -> None:
     dead = [port("lan0", "", carrier=False), port("s0", "", carrier=False), port("b0", "")]
     before = list(checks.check_carrier(SETTINGS, A, dead, joining=False))
-    assert [(found.key, found.blocking) for found in before] == [("no_carrier", True), ("no_carrier", False)]
-    assert all(found.blocking for found in checks.check_carrier(SETTINGS, A, dead, joining=True))
+    assert [(finding.key, finding.blocking) for finding in before] == [("no_carrier", True), ("no_carrier", False)]
+    assert all(finding.blocking for finding in checks.check_carrier(SETTINGS, A, dead, joining=True))
 
 
-def test_two_systems_from_one_image() -> None:
-    nothing(check_image(FACTS_B, FACTS_A))
-    nothing(check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")))
-    same = one(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
+def test_gateways_cloned_from_one_image_are_reported() -> None:
+    assert_no_findings(check_image(FACTS_B, FACTS_A))
+    assert_no_findings(
+        check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a"))
+    )
+    same = only_finding(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
     assert same.key == "machine_id_same"
     assert not same.blocking
     assert "Let B leave" in same.remedy
-    same = one(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
+    same = only_finding(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
     assert same.key == "host_key_same"
     assert not same.blocking
     assert "Run on B" in same.remedy
 
 
-def test_facts_of_a_gateway_that_does_not_tell_of_its_image() -> None:
-    told = FACTS_A.to_dict()
-    del told["machine"], told["host_key"]
-    assert Facts.from_dict(told) == FACTS_A
+def test_node_info_without_image_digests_is_accepted() -> None:
+    data = FACTS_A.to_dict()
+    del data["machine"], data["host_key"]
+    assert Facts.from_dict(data) == FACTS_A
 
 
-def test_virtual_ip_in_use() -> None:
-    assert one(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key == "virtual_ip_in_use"
-    nothing(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: []))
+def test_virtual_ip_in_use_is_reported() -> None:
+    assert (
+        only_finding(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key == "virtual_ip_in_use"
+    )
+    assert_no_findings(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: []))
 
 
-def _broken(port: str, address: str, timeout_s: float) -> list[str]:
+def _failing_probe(port: str, address: str, timeout_s: float) -> list[str]:
     raise NetworkError("no such port", "choose one")
 
 
-def test_a_port_that_cannot_be_probed() -> None:
-    assert one(address_conflicts.check_virtual_ips([(1, VIP)], _broken)).field == "virtual_ips.1.port"
-    assert one(checks.check_same_network(SETTINGS, FACTS_A, _broken)).key == "probe_failed"
+def test_failed_probe_is_reported() -> None:
+    assert only_finding(address_conflicts.check_virtual_ips([(1, VIP)], _failing_probe)).field == "virtual_ips.1.port"
+    assert only_finding(checks.check_same_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
 
 
 def test_same_network_means_the_creators_mac_answers() -> None:
-    nothing(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
-    assert one(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
+    assert_no_findings(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
+    assert only_finding(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
     both = checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
-    assert one(both).key == "virtual_ip_in_use"
+    assert only_finding(both).key == "virtual_ip_in_use"
     virtual = replace(SETTINGS, virtual_ips=(replace(VIP, virtual_mac=True),))
-    nothing(checks.check_same_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
-    assert one(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
+    assert_no_findings(checks.check_same_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
+    assert only_finding(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
 
 
-def test_already_in_cluster() -> None:
-    nothing(checks.check_membership(False, FACTS_B))
-    assert "This gateway" in one(checks.check_membership(True, FACTS_B)).text
-    assert one(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
+def test_gateway_already_in_a_cluster_is_refused() -> None:
+    assert_no_findings(checks.check_membership(False, FACTS_B))
+    assert "This gateway" in only_finding(checks.check_membership(True, FACTS_B)).text
+    assert only_finding(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
 
 
-def test_versions() -> None:
-    nothing(checks.check_versions(FACTS_A, FACTS_B))
+def test_version_differences_are_reported() -> None:
+    assert_no_findings(checks.check_versions(FACTS_A, FACTS_B))
     newer = replace(FACTS_B, protocol=3, protocol_least=2)
-    assert one(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
-    nothing(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
-    differs = one(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
+    assert only_finding(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
+    assert_no_findings(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
+    differs = only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
     assert differs.key == "firmware_differs"
     assert not differs.blocking
-    assert one(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key == "heartbeat_ports_differ"
+    assert (
+        only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key
+        == "heartbeat_ports_differ"
+    )
 
 
-def test_clock_difference() -> None:
-    nothing(checks.check_clock(1004.0, FACTS_B))
-    ahead = one(checks.check_clock(900.0, FACTS_B))
+def test_clock_difference_is_reported() -> None:
+    assert_no_findings(checks.check_clock(1004.0, FACTS_B))
+    ahead = only_finding(checks.check_clock(900.0, FACTS_B))
     assert ahead.key == "clock_difference"
     assert "100 s ahead" in ahead.text
     assert not ahead.blocking
-    assert "behind" in one(checks.check_clock(1100.0, FACTS_B)).text
+    assert "behind" in only_finding(checks.check_clock(1100.0, FACTS_B)).text
 
 
-def test_port_names_differ() -> None:
-    nothing(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
+def test_different_port_names_are_reported() -> None:
+    assert_no_findings(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
     other = replace(FACTS_B, ports=(port("eth0", ""),))
-    found = one(checks.check_port_names(SETTINGS, FACTS_A, other))
-    assert found.key == "port_names_differ"
-    assert "eth0" in found.text
+    finding = only_finding(checks.check_port_names(SETTINGS, FACTS_A, other))
+    assert finding.key == "port_names_differ"
+    assert "eth0" in finding.text
     assert "port_missing" not in {
         finding.key
         for finding in checks.check_settings(SETTINGS, FACTS_A, other)
@@ -158,7 +165,7 @@ def test_port_names_differ() -> None:
     }
 
 
-def test_routes_in_order() -> None:
+def test_routes_to_the_peer_are_ordered_by_link_kind() -> None:
     routes = routes_between(SETTINGS, B, A)
     assert list(routes.items()) == [
         ("sync", PeerRoute("10.9.0.2", "10.9.0.1")),
@@ -166,23 +173,23 @@ def test_routes_in_order() -> None:
     ]
 
 
-def test_http_unreachable() -> None:
+def test_unreachable_web_app_is_reported() -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.2", 0))
         listener.listen()
         peer = replace(FACTS_B, http_port=listener.getsockname()[1])
         routes = {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("127.0.0.1", "127.0.0.3")}
-        found = one(checks.check_http(routes, peer))
-    assert found.key == "http_unreachable"
-    assert found.field == f"links.backup.{B}.address"
-    assert "refused" in found.text
+        finding = only_finding(checks.check_http(routes, peer))
+    assert finding.key == "http_unreachable"
+    assert finding.field == f"links.backup.{B}.address"
+    assert "refused" in finding.text
 
 
 def test_heartbeats_are_judged_by_direction() -> None:
     routes = {"sync": PeerRoute("10.9.0.2", "10.9.0.1")}
-    nothing(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], ["sync"]))
-    assert "from B to A" in one(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
-    assert "from A to B" in one(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
+    assert_no_findings(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], ["sync"]))
+    assert "from B to A" in only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
+    assert "from A to B" in only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
     assert len(list(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], []))) == 2
 
 
@@ -205,7 +212,7 @@ def test_echo_windows_hear_each_other_over_real_sockets() -> None:
     assert a.result() == ["sync"]
 
 
-def test_echo_windows_hear_nobody_else() -> None:
+def test_echo_window_ignores_other_senders() -> None:
     number = _free_port()
     window = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, b"t" * 32)
     window.open()
@@ -219,7 +226,7 @@ def test_echo_windows_hear_nobody_else() -> None:
     assert window.result() == []
 
 
-def test_a_window_that_never_started_leaves_nothing_open() -> None:
+def test_unstarted_echo_window_closes_its_sockets() -> None:
     before = set(threading.enumerate())
     number = _free_port()
     window = EchoWindow(
@@ -227,7 +234,7 @@ def test_a_window_that_never_started_leaves_nothing_open() -> None:
     )
     window.open()
     assert window.result() == []
-    nothing(checks.check_heartbeat_port(["127.0.0.1"], number))
+    assert_no_findings(checks.check_heartbeat_port(["127.0.0.1"], number))
     assert within(10, lambda: set(threading.enumerate()) <= before)
 
 
@@ -240,7 +247,7 @@ def test_a_warning_leaves_a_check_passed() -> None:
     assert report.as_dict()["checked"][1] == {"key": "disk", "text": checks.CHECKS["disk"], "ok": False}
 
 
-def test_facts_travel_unchanged() -> None:
+def test_node_info_survives_a_json_round_trip() -> None:
     assert Facts.from_dict(FACTS_A.to_dict()) == FACTS_A
 
 
@@ -249,18 +256,18 @@ def test_facts_travel_unchanged() -> None:
         st.sampled_from(list(FACTS_A.to_dict())), st.none() | st.integers() | st.text() | st.lists(st.none())
     )
 )
-def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
+def test_hostile_node_info_is_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
-        facts = Facts.from_dict({**FACTS_A.to_dict(), **changes})
+        node_info = Facts.from_dict({**FACTS_A.to_dict(), **changes})
     except ValueError:
         return
-    assert len(facts.node_id) == 32
-    assert 0 < facts.http_port < 65536
-    assert len(facts.name) <= 128
+    assert len(node_info.node_id) == 32
+    assert 0 < node_info.http_port < 65536
+    assert len(node_info.name) <= 128
 
 
 def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
-    ports = [port(f"p{at}", *[f"10.{at}.{one}.1/24" for one in range(100)]) for at in range(100)]
+    ports = [port(f"p{at}", *[f"10.{at}.{number}.1/24" for number in range(100)]) for at in range(100)]
     with pytest.raises(ValueError, match="too many addresses"):
         checks.ports_from(ports)
     assert len(checks.ports_from(ports[:40])) == 40

@@ -29,15 +29,15 @@ def world(world: World) -> World:
     return world
 
 
-def change(world: World, name: str, addresses: tuple[str, str]) -> dict[str, Any]:
+def change_links(world: World, name: str, addresses: tuple[str, str]) -> dict[str, Any]:
     """Put both links on other addresses."""
     service = world.gateways[name].service
-    found = service.settings()
+    current = service.settings()
     numbers = {world.a.store.node_id: 1, world.b.store.node_id: 2}
-    for link, address in zip(found["settings"]["links"], addresses, strict=True):
+    for link, address in zip(current["settings"]["links"], addresses, strict=True):
         for node_id, end in link["ends"].items():
             end["address"] = f"{address.format(numbers[node_id])}/24"
-    return service.propose(found["settings"], found["revision"])
+    return service.propose(current["settings"], current["revision"])
 
 
 def links(world: World, name: str) -> list[str]:
@@ -47,26 +47,26 @@ def links(world: World, name: str) -> list[str]:
     return [str(link.ends[own].address.ip) for link in revision_state.applied.settings.links]
 
 
-def both_have(world: World, addresses: tuple[str, str]) -> bool:
-    return all(links(world, name) == [one.format(number) for one in addresses] for name, number in (("A", 1), ("B", 2)))
+def both_have_links(world: World, addresses: tuple[str, str]) -> bool:
+    return all(
+        links(world, name) == [address.format(number) for address in addresses] for name, number in (("A", 1), ("B", 2))
+    )
 
 
 @pytest.mark.parametrize("author", ["A", "B"])
 def test_both_links_change_at_once(world: World, author: str) -> None:
-    assert change(world, author, NEW)["delivered"]
-    assert both_have(world, NEW)
-    assert change(world, author, FORMER)["delivered"]
-    assert both_have(world, FORMER)
+    assert change_links(world, author, NEW)["delivered"]
+    assert both_have_links(world, NEW)
+    assert change_links(world, author, FORMER)["delivered"]
+    assert both_have_links(world, FORMER)
 
 
 @pytest.mark.parametrize(
     ("author", "restarted", "asks"), [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")]
 )
-def test_one_that_was_absent_is_reached_by_the_links_that_it_knows(
-    world: World, author: str, restarted: str, asks: str
-) -> None:
+def test_absent_peer_is_reached_over_its_former_links(world: World, author: str, restarted: str, asks: str) -> None:
     world.cut = True
-    assert not change(world, author, NEW)["delivered"]
+    assert not change_links(world, author, NEW)["delivered"]
     if restarted:
         gateway = world.gateways[restarted]
         gateway.store.close()
@@ -75,11 +75,11 @@ def test_one_that_was_absent_is_reached_by_the_links_that_it_knows(
     service = world.gateways[asks].service
     service.on_peer_revision(99)  # its heartbeats name another one
     assert service._revisions.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
-    assert both_have(world, NEW)
+    assert both_have_links(world, NEW)
 
 
 @pytest.mark.parametrize("lost", [1, 2, 3, 4])
-def test_whatever_message_is_lost_they_come_together(world: World, lost: int) -> None:
+def test_settings_converge_whichever_message_is_lost(world: World, lost: int) -> None:
     count = 0
 
     def tap(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
@@ -91,20 +91,20 @@ def test_whatever_message_is_lost_they_come_together(world: World, lost: int) ->
         return answer
 
     world.tap = tap
-    change(world, "A", NEW)
+    change_links(world, "A", NEW)
     world.tap = lambda _to, _path, deliver: deliver()
     for name in "AB":
         heartbeat = world.gateways[name].heartbeat
         heartbeat.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
         world.gateways[name].agent.get(SettingsSync).on_peer_revision(heartbeat.revision_of_peer)
     world.a.agent.get(SettingsSync).deliver()
-    assert both_have(world, NEW)
+    assert both_have_links(world, NEW)
     assert not world.a.service.settings()["pending"]
 
 
-def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_switched(world: World) -> None:
+def test_heartbeats_use_former_link_ends_until_the_peer_has_switched(world: World) -> None:
     world.cut = True
-    change(world, "A", NEW)
+    change_links(world, "A", NEW)
     membership = world.a.heartbeat.membership
     assert membership is not None
     paths = {path.name: (path.ends, path.former) for path in topology.udp_paths(membership, 5405)}
@@ -120,15 +120,15 @@ def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_swit
     assert [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
 
 
-def test_a_link_over_which_nothing_passes_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_link_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "reachable", lambda route, _port: "no" if route.remote == "10.6.0.2" else "")
     with pytest.raises(ChecksFailed) as failed:
-        change(world, "A", NEW)
+        change_links(world, "A", NEW)
     assert [finding.key for finding in failed.value.findings] == ["http_unreachable"]
-    assert both_have(world, FORMER)
+    assert both_have_links(world, FORMER)
 
 
-def test_a_virtual_ip_that_moves_is_no_strangers_because_a_gateway_answers_for_it(world: World) -> None:
+def test_moved_virtual_ip_does_not_conflict_with_the_gateways_own_mac(world: World) -> None:
     for gateway in (world.a, world.b):
         mac = f"02:00:00:00:03:0{gateway.heartbeat.number}"
         gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "mac": mac})

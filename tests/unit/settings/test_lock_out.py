@@ -40,12 +40,12 @@ def test_only_addresses_routes_and_links_can_lock_out(changes: dict[str, Any], r
     assert can_lock_out(BEFORE, replace(BEFORE, **changes)) is risky
 
 
-def test_settings_that_were_saved_for_good_can_be_confirmed(world: World) -> None:
+def test_settings_saved_without_a_trial_can_be_confirmed(world: World) -> None:
     revision = save(world.a)["revision"]
     assert world.b.service.confirm_settings() == {"revision": revision, "delivered": True}
 
 
-def test_a_confirmation_does_not_speak_for_a_peer_with_other_settings(
+def test_confirmation_is_not_delivered_if_the_peer_has_other_settings(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.cut = True

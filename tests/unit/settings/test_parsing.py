@@ -169,12 +169,12 @@ UNCLEAR = {
 
 
 @pytest.mark.parametrize("value", CLEAR)
-def test_what_is_clear_is_understood(value: str) -> None:
+def test_unambiguous_alias_list_is_parsed(value: str) -> None:
     assert {text: read(text) for text in CLEAR[value]} == dict.fromkeys(CLEAR[value], value)
 
 
 @pytest.mark.parametrize("cause", UNCLEAR)
-def test_what_is_not_is_refused_by_line_and_cause(cause: str) -> None:
+def test_ambiguous_alias_list_is_refused_with_line_and_cause(cause: str) -> None:
     for text in UNCLEAR[cause]:
         with pytest.raises(ChecksFailed) as refused:
             pytest.fail(f"{text} was read as {read(text)}")
@@ -183,18 +183,18 @@ def test_what_is_not_is_refused_by_line_and_cause(cause: str) -> None:
         assert cause in finding.text
 
 
-def test_notes_stay_as_they_are() -> None:
+def test_alias_notes_are_kept_unchanged() -> None:
     for note in ("- 3rd floor", "room 12", "101", "it@example.org", "02:00:00:00:00:07", '19" rack; 38 ℃', "open 24/7"):
         assert read(f"10.0.0.7 {note}") == f"10.0.0.7/32 lan0 {note}"
 
 
 @pytest.mark.parametrize("first", ["Interface back0", "Netmask: /24", "1O.0.0.6", "mail.example.org"])
-def test_a_first_line_that_matters_is_no_title(first: str) -> None:
+def test_meaningful_first_line_is_not_skipped_as_a_title(first: str) -> None:
     with pytest.raises(ChecksFailed, match="Line 1"):
         read(f"{first}\n10.0.0.7")
 
 
-def test_a_router_names_its_interface() -> None:
+def test_route_takes_its_interface_from_the_router_address() -> None:
     assert networks_edit.route("10.79.0.0/16", "10.0.0.254@LAN0", ports=PORTS) == {
         "destination": "10.79.0.0/16",
         "via": "10.0.0.254",
@@ -202,12 +202,12 @@ def test_a_router_names_its_interface() -> None:
     }
 
 
-def test_a_stray_quotation_mark_swallows_no_row() -> None:
+def test_stray_quotation_mark_drops_no_row() -> None:
     with pytest.raises(ChecksFailed, match=r"Line 2.*not closed"):
         read('ip,note\n10.0.0.7,"mail\n10.0.0.8,19"')
 
 
-def test_files_of_windows() -> None:
+def test_windows_file_encodings_are_decoded() -> None:
     for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
         assert read(alias_import.decoded("10.0.0.7\tCafé\r\n".encode(encoding))) == "10.0.0.7/32 lan0 Café"
 
@@ -216,12 +216,14 @@ def test_garbled_lists_raise_nothing_but_refusals() -> None:
     draw = random.Random(1)
     samples = [text for texts in (*CLEAR.values(), *UNCLEAR.values()) for text in texts if len(text) < 200]
     for _ in range(1000):
-        one, other = draw.sample(samples, 2)
+        first, other = draw.sample(samples, 2)
         with suppress(ChecksFailed):
-            read(one[: draw.randrange(len(one))] + draw.choice('"\0\r\t;/@²%:') + other[draw.randrange(len(other)) :])
+            read(
+                first[: draw.randrange(len(first))] + draw.choice('"\0\r\t;/@²%:') + other[draw.randrange(len(other)) :]
+            )
 
 
-def test_fields_read_the_same_and_drop_nothing() -> None:
+def test_form_fields_use_the_same_parser_and_drop_no_input() -> None:
     assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
     assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
     assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
@@ -235,20 +237,20 @@ def test_fields_read_the_same_and_drop_nothing() -> None:
             fields.reference(text)
 
 
-def test_only_what_is_named_is_removed() -> None:
+def test_only_the_named_entries_are_removed() -> None:
     seven, eight = ({"address": f"10.0.0.{at}/32", "port": "lan0", "note": "10.0.0.8"} for at in (7, 8))
-    held = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
-    assert networks_edit.removed(held, ["10.0.0.7/32"]) == {**held, "routes": []}
-    assert networks_edit.removed(held, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {**held, "aliases": [eight]}
-    assert networks_edit.removed(held, ["10.0.0.7", "LAN0"]) == {**held, "aliases": [eight]}
+    settings = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
+    assert networks_edit.removed(settings, ["10.0.0.7/32"]) == {**settings, "routes": []}
+    assert networks_edit.removed(settings, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {**settings, "aliases": [eight]}
+    assert networks_edit.removed(settings, ["10.0.0.7", "LAN0"]) == {**settings, "aliases": [eight]}
     for names in (["10.0.0.7", "10.0.0.8"], ["10.0.0.7-8"]):
-        assert networks_edit.removed(held, names) == {**held, "aliases": []}
+        assert networks_edit.removed(settings, names) == {**settings, "aliases": []}
     for name in ("10.0.0.8/24", "10.0.0.8@back0", "network 10.0.0.8", "10.0.0.7-9", "", "10.0.0.7-8 " * 1161):
         with pytest.raises(RequestRefused):
-            networks_edit.removed(held, [name])
+            networks_edit.removed(settings, [name])
 
 
-def test_times() -> None:
+def test_times_are_parsed_with_units() -> None:
     assert {
         parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
     } == {200}

@@ -86,7 +86,7 @@ def test_a_failed_command_is_quoted_without_secrets(
     assert SECRET[::-1] not in caught.value.message
 
 
-def test_a_line_whose_beginning_is_out_of_sight_is_not_quoted() -> None:
+def test_truncated_output_line_is_not_quoted() -> None:
     with pytest.raises(CommandFailed, match=r"failed with status 3\.$"):
         Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").succeed(60)
 

@@ -29,7 +29,7 @@ FIRST = edit(None, A, 1)
 BASE = RevisionState(FIRST, peer_digest=FIRST.digest)
 
 
-def alone(revision_state: RevisionState, revision: Revision) -> RevisionState:
+def apply_alone(revision_state: RevisionState, revision: Revision) -> RevisionState:
     return revisions.apply(revisions.prepare(revision_state, revision), revision.digest)
 
 
@@ -46,13 +46,13 @@ def test_prepare_then_apply_is_idempotent() -> None:
     assert not revisions.confirmed(applied, revision.digest).pending
 
 
-def test_what_was_not_prepared_is_not_applied() -> None:
+def test_unprepared_revision_is_not_applied() -> None:
     with pytest.raises(RevisionRefused) as refused:
         revisions.apply(BASE, edit(BASE, A, 2).digest)
     assert refused.value.reason == "unknown"
 
 
-def test_two_edits_at_once_refuse_each_other() -> None:
+def test_concurrent_edits_refuse_each_other() -> None:
     mine = revisions.prepare(BASE, edit(BASE, A, 2))
     with pytest.raises(RevisionRefused) as refused:
         revisions.prepare(mine, edit(BASE, B, 3))
@@ -62,16 +62,16 @@ def test_two_edits_at_once_refuse_each_other() -> None:
 
 
 def test_an_edit_of_an_older_revision_is_refused() -> None:
-    newer = alone(BASE, edit(BASE, A, 2))
+    newer = apply_alone(BASE, edit(BASE, A, 2))
     with pytest.raises(RevisionRefused) as refused:
         revisions.prepare(newer, edit(BASE, B, 3))
     assert refused.value.reason == "diverged"
 
 
-def test_the_absent_gateway_gets_the_latest_of_many() -> None:
+def test_absent_gateway_adopts_the_latest_revision() -> None:
     revision_state = BASE
     for hold_s in range(2, 20):
-        revision_state = alone(revision_state, edit(revision_state, A, hold_s))
+        revision_state = apply_alone(revision_state, edit(revision_state, A, hold_s))
     late, verdict = revisions.merge(BASE, revisions.offer(revision_state), leading=False)
     assert verdict is OfferVerdict.ADOPTED
     assert late.applied == revision_state.applied
@@ -81,9 +81,9 @@ def test_the_absent_gateway_gets_the_latest_of_many() -> None:
 
 
 @pytest.mark.parametrize("a_leads", [True, False])
-def test_both_edited_the_active_ones_stays_and_nothing_is_lost(a_leads: bool) -> None:
-    a = alone(BASE, edit(BASE, A, 2))
-    b = alone(BASE, edit(BASE, B, 3))
+def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_leads: bool) -> None:
+    a = apply_alone(BASE, edit(BASE, A, 2))
+    b = apply_alone(BASE, edit(BASE, B, 3))
     merged_a, _ = revisions.merge(a, revisions.offer(b), leading=a_leads)
     merged_b, _ = revisions.merge(b, revisions.offer(a), leading=not a_leads)
     winner, loser = (a, b) if a_leads else (b, a)
@@ -99,25 +99,25 @@ def test_both_edited_the_active_ones_stays_and_nothing_is_lost(a_leads: bool) ->
 
 
 @pytest.mark.parametrize("keep", ["mine", "theirs"])
-def test_choosing_ends_the_conflict_on_both(keep: str) -> None:
-    a = alone(BASE, edit(BASE, A, 2))
-    b = alone(BASE, edit(BASE, B, 3))
+def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
+    a = apply_alone(BASE, edit(BASE, A, 2))
+    b = apply_alone(BASE, edit(BASE, B, 3))
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
     chosen = revisions.chosen(b, keep, B)
     assert chosen.advanced.boot_hold_s == (3 if keep == "mine" else 2)
     end = revisions.draft(b, chosen, B, "B", "", KEY, overrules=b.conflict)
     for revision_state in (a, b):
-        assert alone(revision_state, end).conflict is None
-    delivered, verdict = revisions.merge(a, revisions.offer(alone(b, end)), leading=True)
+        assert apply_alone(revision_state, end).conflict is None
+    delivered, verdict = revisions.merge(a, revisions.offer(apply_alone(b, end)), leading=True)
     assert verdict is OfferVerdict.ADOPTED
     assert delivered.conflict is None
     assert delivered.applied == end
 
 
-def test_unclear_roles_keep_each_its_own() -> None:
-    a = alone(BASE, edit(BASE, A, 2))
-    b = alone(BASE, edit(BASE, B, 3))
+def test_conflict_with_unclear_roles_leaves_each_revision_in_force() -> None:
+    a = apply_alone(BASE, edit(BASE, A, 2))
+    b = apply_alone(BASE, edit(BASE, B, 3))
     merged, verdict = revisions.merge(a, revisions.offer(b), leading=None)
     assert verdict is OfferVerdict.KEPT
     assert merged.applied == a.applied
@@ -126,10 +126,10 @@ def test_unclear_roles_keep_each_its_own() -> None:
 
 def test_the_shown_conflict_is_the_latest_of_the_other_gateways_edits() -> None:
     """The active heard of a first edit, the other was edited again before it heard of anything."""
-    a = alone(BASE, edit(BASE, A, 2))
-    b = alone(BASE, edit(BASE, B, 3))
+    a = apply_alone(BASE, edit(BASE, A, 2))
+    b = apply_alone(BASE, edit(BASE, B, 3))
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
-    b = alone(b, edit(b, B, 4))
+    b = apply_alone(b, edit(b, B, 4))
     latest = b.applied
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, verdict = revisions.merge(a, revisions.offer(b), leading=True)
@@ -140,7 +140,7 @@ def test_the_shown_conflict_is_the_latest_of_the_other_gateways_edits() -> None:
     assert b.conflict == latest
 
 
-def test_signatures() -> None:
+def test_revision_verifies_only_with_the_cluster_key() -> None:
     revision = edit(BASE, A, 2)
     revision.verify([KEY])
     for forged in (
@@ -155,13 +155,13 @@ def test_signatures() -> None:
         revision.verify([Key(1, b"o" * 32)])
 
 
-def test_a_number_that_no_heartbeat_can_tell_is_refused() -> None:
+def test_revision_number_too_large_for_a_heartbeat_is_refused() -> None:
     with pytest.raises(RevisionRefused):
         Revision.from_dict({**FIRST.to_dict(), "number": 2**32})
 
 
-def test_travels_unchanged() -> None:
-    revision_state = alone(BASE, edit(BASE, A, 2))
+def test_revision_survives_a_json_round_trip() -> None:
+    revision_state = apply_alone(BASE, edit(BASE, A, 2))
     assert Offer.from_dict(revisions.offer(revision_state).to_dict(), [KEY]) == revisions.offer(revision_state)
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
@@ -187,7 +187,7 @@ def test_hostile_offers_raise_typed_errors(junk: Any) -> None:
 
 
 @dataclass
-class Side:
+class Gateway:
     name: str
     revision_state: RevisionState = BASE
     edited: list[Revision] = field(default_factory=list)
@@ -197,12 +197,12 @@ class Pair:
     """Two gateways that edit, lose messages and crash at any step; heads are what is on disk."""
 
     def __init__(self) -> None:
-        self.a = Side(A)
-        self.b = Side(B)
+        self.a = Gateway(A)
+        self.b = Gateway(B)
         self.parents: dict[str, tuple[str, str]] = {}
         self.counter = 1
 
-    def propose(self, author: Side, other: Side, reached: bool, stop_after: int) -> None:
+    def propose(self, author: Gateway, other: Gateway, reached: bool, stop_after: int) -> None:
         """The two phases, cut short after a number of steps."""
         if author.revision_state.conflict is not None:
             return
@@ -211,14 +211,14 @@ class Pair:
             author, other, edit(author.revision_state, author.name, self.counter % 100 + 1), reached, stop_after
         )
 
-    def resolve(self, author: Side, other: Side, keep: str, reached: bool, stop_after: int) -> None:
+    def resolve(self, author: Gateway, other: Gateway, keep: str, reached: bool, stop_after: int) -> None:
         if author.revision_state.conflict is None:
             return
         chosen = revisions.chosen(author.revision_state, keep, author.name)
         end = revisions.draft(author.revision_state, chosen, author.name, "", "", KEY, author.revision_state.conflict)
         self._change(author, other, end, reached, stop_after)
 
-    def _change(self, author: Side, other: Side, revision: Revision, reached: bool, stop_after: int) -> None:
+    def _change(self, author: Gateway, other: Gateway, revision: Revision, reached: bool, stop_after: int) -> None:
         self.parents[revision.digest] = (revision.parent, revision.merged)
         author.revision_state = revisions.prepare(revisions.drop_prepared(author.revision_state), revision)
         if stop_after == 0:
@@ -242,28 +242,28 @@ class Pair:
             return
         author.revision_state = revisions.confirmed(author.revision_state, revision.digest)
 
-    def crash(self, side: Side) -> None:
-        side.revision_state = revisions.drop_prepared(side.revision_state)
+    def crash(self, gateway: Gateway) -> None:
+        gateway.revision_state = revisions.drop_prepared(gateway.revision_state)
 
-    def sync(self, asker: Side, other: Side, a_leads: bool | None, answered: bool) -> None:
+    def sync(self, asker: Gateway, other: Gateway, a_leads: bool | None, answered: bool) -> None:
         offered = revisions.offer(asker.revision_state)
         other.revision_state, _ = revisions.merge(other.revision_state, offered, self._leads(other, a_leads))
         if answered:
             answer = revisions.offer(other.revision_state)
             asker.revision_state, _ = revisions.merge(asker.revision_state, answer, self._leads(asker, a_leads))
 
-    def _leads(self, side: Side, a_leads: bool | None) -> bool | None:
-        return a_leads if a_leads is None or side is self.a else not a_leads
+    def _leads(self, gateway: Gateway, a_leads: bool | None) -> bool | None:
+        return a_leads if a_leads is None or gateway is self.a else not a_leads
 
     def forebears(self, digest: str) -> set[str]:
-        found = set()
+        ancestors = set()
         todo = [digest]
         while todo:
-            one = todo.pop()
-            if one and one not in found:
-                found.add(one)
-                todo.extend(self.parents.get(one, ()))
-        return found
+            first = todo.pop()
+            if first and first not in ancestors:
+                ancestors.add(first)
+                todo.extend(self.parents.get(first, ()))
+        return ancestors
 
 
 STEPS = st.lists(
@@ -288,18 +288,18 @@ STEPS = st.lists(
     ],
     True,
 )
-def test_they_always_come_together_and_no_edit_is_dropped(steps: list[Any], a_leads: bool) -> None:
+def test_gateways_always_converge_without_losing_an_edit(steps: list[Any], a_leads: bool) -> None:
     pair = Pair()
     for kind, a_first, second, third in steps:
-        one, other = (pair.a, pair.b) if a_first else (pair.b, pair.a)
+        first, other = (pair.a, pair.b) if a_first else (pair.b, pair.a)
         if kind == "propose":
-            pair.propose(one, other, second, third)
+            pair.propose(first, other, second, third)
         elif kind == "resolve":
-            pair.resolve(one, other, second, third % 2 == 0, third)
+            pair.resolve(first, other, second, third % 2 == 0, third)
         elif kind == "sync":
-            pair.sync(one, other, second, third)
+            pair.sync(first, other, second, third)
         else:
-            pair.crash(one)
+            pair.crash(first)
     for _ in range(2):
         pair.sync(pair.a, pair.b, a_leads, True)
         pair.sync(pair.b, pair.a, a_leads, True)

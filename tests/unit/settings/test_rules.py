@@ -50,10 +50,10 @@ GOOD = Settings(
 )
 
 
-def found(settings: Settings, blocking: bool = True) -> dict[str, str]:
+def finding_keys(settings: Settings, blocking: bool = True) -> dict[str, str]:
     findings = rules.check(settings, PORTS)
-    assert all(one.text.endswith(".") and one.remedy.endswith((".", "?")) for one in findings)
-    return {one.field: one.key for one in findings if one.blocking is blocking}
+    assert all(finding.text.endswith(".") and finding.remedy.endswith((".", "?")) for finding in findings)
+    return {finding.field: finding.key for finding in findings if finding.blocking is blocking}
 
 
 def vip(text: str, name: str = "lan0", **more: bool) -> Settings:
@@ -65,9 +65,9 @@ def test_good_settings_have_no_findings() -> None:
     assert rules.check(GOOD) == []
 
 
-def test_a_cluster_of_one_is_good() -> None:
-    one = replace(GOOD, nodes=GOOD.nodes[:1], links=(link("sync", "sync0", "10.9.0.1/24"),))
-    assert rules.check(one, {A: PORTS[A]}) == []
+def test_single_gateway_settings_are_valid() -> None:
+    single = replace(GOOD, nodes=GOOD.nodes[:1], links=(link("sync", "sync0", "10.9.0.1/24"),))
+    assert rules.check(single, {A: PORTS[A]}) == []
 
 
 @pytest.mark.parametrize(
@@ -91,10 +91,10 @@ def test_a_cluster_of_one_is_good() -> None:
         "2001:db8::5%lan0/64",
     ],
 )
-def test_addresses_that_no_host_can_have(text: str) -> None:
-    assert found(vip(text, off_subnet=True)).get("virtual_ips.0.address") == "address"
+def test_invalid_host_addresses_are_refused(text: str) -> None:
+    assert finding_keys(vip(text, off_subnet=True)).get("virtual_ips.0.address") == "address"
     end = replace(GOOD, links=(Link("sync", {A: LinkEnd("sync0", ip_interface(text))}),), nodes=GOOD.nodes[:1])
-    assert found(end).get(f"links.sync.{A}.address") in ("address", "address_missing")
+    assert finding_keys(end).get(f"links.sync.{A}.address") in ("address", "address_missing")
 
 
 @pytest.mark.parametrize(
@@ -109,86 +109,86 @@ def test_addresses_that_no_host_can_have(text: str) -> None:
         "169.254.3.4/16",
     ],
 )
-def test_point_to_point_and_host_prefixes_are_ordinary(text: str) -> None:
+def test_point_to_point_and_host_prefixes_are_accepted(text: str) -> None:
     assert addressing.address_fault(ip_interface(text)) == ""
 
 
 @given(st.ip_addresses(), st.integers(0, 128))
-def test_every_address_gets_an_answer(address: object, length: int) -> None:
+def test_address_check_handles_any_address(address: object, length: int) -> None:
     interface = ip_interface(f"{address}/{min(length, 32) if ':' not in str(address) else length}")
     assert isinstance(addressing.address_fault(interface), str)
     rules.check(vip(str(interface)), PORTS)
 
 
-def test_a_virtual_ip_is_required_and_nobodys_own() -> None:
-    assert found(replace(GOOD, virtual_ips=())) == {"virtual_ips.0.address": "virtual_ip_missing"}
-    assert found(vip("10.0.0.2/24")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
-    assert found(vip("2001:db8::2/64")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
+def test_virtual_ip_is_required_and_must_not_be_an_own_address() -> None:
+    assert finding_keys(replace(GOOD, virtual_ips=())) == {"virtual_ips.0.address": "virtual_ip_missing"}
+    assert finding_keys(vip("10.0.0.2/24")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
+    assert finding_keys(vip("2001:db8::2/64")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
 
 
-def test_a_virtual_ip_lies_in_its_ports_subnet_or_the_box_is_ticked() -> None:
-    assert found(vip("10.1.0.5/24")) == {"virtual_ips.0.address": "off_subnet"}
-    assert found(vip("10.1.0.5/24", off_subnet=True)) == {}
-    assert found(vip("2001:db8:1::5/64")) == {"virtual_ips.0.address": "off_subnet"}
+def test_virtual_ip_must_be_in_its_ports_subnet_unless_off_subnet_is_set() -> None:
+    assert finding_keys(vip("10.1.0.5/24")) == {"virtual_ips.0.address": "off_subnet"}
+    assert finding_keys(vip("10.1.0.5/24", off_subnet=True)) == {}
+    assert finding_keys(vip("2001:db8:1::5/64")) == {"virtual_ips.0.address": "off_subnet"}
 
 
-def test_a_virtual_ip_twice() -> None:
+def test_duplicate_virtual_ip_is_refused() -> None:
     twice = replace(GOOD, virtual_ips=(GOOD.virtual_ips[0], VirtualIP(ip_interface("10.0.0.100/32"), "lan0")))
-    assert found(twice) == {"virtual_ips.1.address": "duplicate"}
+    assert finding_keys(twice) == {"virtual_ips.1.address": "duplicate"}
 
 
-def test_ports_exist_on_both() -> None:
-    assert found(vip("10.0.0.5/24", "eth9"))["virtual_ips.0.port"] == "port_missing"
-    assert found(vip("10.0.0.5/24", "")) == {"virtual_ips.0.port": "port_missing"}
-    assert found(vip("10.0.0.5/24", "no/../port")) == {"virtual_ips.0.port": "port_missing"}
+def test_ports_must_exist_on_both_gateways() -> None:
+    assert finding_keys(vip("10.0.0.5/24", "eth9"))["virtual_ips.0.port"] == "port_missing"
+    assert finding_keys(vip("10.0.0.5/24", "")) == {"virtual_ips.0.port": "port_missing"}
+    assert finding_keys(vip("10.0.0.5/24", "no/../port")) == {"virtual_ips.0.port": "port_missing"}
     gone = replace(GOOD, links=(link("sync", "eth9", "10.9.0.1/24", "10.9.0.2/24"), BACKUP))
-    assert found(gone) == {f"links.sync.{A}.port": "port_missing", f"links.sync.{B}.port": "port_missing"}
+    assert finding_keys(gone) == {f"links.sync.{A}.port": "port_missing", f"links.sync.{B}.port": "port_missing"}
 
 
-def test_addresses_exist_on_their_ports() -> None:
+def test_link_addresses_must_exist_on_their_ports() -> None:
     other = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.9.0.9/24"),))
-    assert found(other) == {f"links.sync.{B}.address": "address_missing"}
+    assert finding_keys(other) == {f"links.sync.{B}.address": "address_missing"}
     assert "Network settings" in rules.check(other, PORTS)[0].remedy
 
 
 def test_a_sync_link_is_required() -> None:
-    assert found(replace(GOOD, links=(BACKUP,))) == {"links.sync": "sync_missing"}
-    assert found(replace(GOOD, links=(SYNC, SYNC)))["links.sync"] == "duplicate"
+    assert finding_keys(replace(GOOD, links=(BACKUP,))) == {"links.sync": "sync_missing"}
+    assert finding_keys(replace(GOOD, links=(SYNC, SYNC)))["links.sync"] == "duplicate"
 
 
-def test_every_link_ends_on_both_and_nowhere_else() -> None:
-    assert found(replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24"),))) == {
+def test_links_must_end_on_exactly_the_two_gateways() -> None:
+    assert finding_keys(replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24"),))) == {
         f"links.sync.{B}.port": "link_end_missing"
     }
     alone = replace(GOOD, nodes=GOOD.nodes[:1])
-    assert found(alone)[f"links.sync.{B}"] == "link_end"
+    assert finding_keys(alone)[f"links.sync.{B}"] == "link_end"
 
 
 def test_links_use_different_ports_and_subnets() -> None:
     same_port = replace(GOOD, links=(SYNC, link("backup", "sync0", "10.8.0.1/24", "10.8.0.2/24")))
-    assert found(same_port)[f"links.backup.{A}.port"] == "same_port"
+    assert finding_keys(same_port)[f"links.backup.{A}.port"] == "same_port"
     same_net = replace(GOOD, links=(SYNC, link("backup", "bak0", "10.9.0.11/16", "10.9.0.12/16")))
-    assert found(same_net)[f"links.backup.{B}.address"] in ("same_subnet", "address_missing")
-    assert "same_subnet" in {one.key for one in rules.check(same_net)}
+    assert finding_keys(same_net)[f"links.backup.{B}.address"] in ("same_subnet", "address_missing")
+    assert "same_subnet" in {finding.key for finding in rules.check(same_net)}
 
 
-def test_both_ends_of_a_link_fit_each_other() -> None:
+def test_mismatched_link_ends_are_reported() -> None:
     mixed = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "2001:db8:9::2/64"),))
-    assert "link_family" in {one.key for one in rules.check(mixed)}
+    assert "link_family" in {finding.key for finding in rules.check(mixed)}
     same = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.9.0.1/24"),))
-    assert "duplicate" in {one.key for one in rules.check(same)}
+    assert "duplicate" in {finding.key for finding in rules.check(same)}
     routed = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.7.0.2/24"),))
-    assert {one.key: one.blocking for one in rules.check(routed)} == {"link_routed": False}
+    assert {finding.key: finding.blocking for finding in rules.check(routed)} == {"link_routed": False}
 
 
-def test_a_virtual_ip_on_a_cable_is_warned_about() -> None:
+def test_virtual_ip_on_a_link_port_gives_a_warning() -> None:
     settings = vip("10.9.0.100/24", "sync0")
-    assert found(settings, blocking=False) == {"virtual_ips.0.port": "virtual_ip_on_cable"}
+    assert finding_keys(settings, blocking=False) == {"virtual_ips.0.port": "virtual_ip_on_cable"}
 
 
-def test_a_network_on_two_ports() -> None:
+def test_same_network_on_two_ports_is_reported() -> None:
     settings = vip("10.9.0.100/24", off_subnet=True)
-    assert found(settings) == {"virtual_ips.0.address": "subnet_overlap"}
+    assert finding_keys(settings) == {"virtual_ips.0.address": "subnet_overlap"}
 
 
 @pytest.mark.parametrize(
@@ -206,19 +206,19 @@ def test_a_network_on_two_ports() -> None:
         (Advanced(heartbeat_ms=5000, lease_s=6), "advanced.lease_s", "lease_too_short"),
     ],
 )
-def test_timing(changed: Advanced, field: str, key: str) -> None:
-    assert found(replace(GOOD, advanced=changed)) == {field: key}
+def test_timing_values_are_checked_against_their_bounds(changed: Advanced, field: str, key: str) -> None:
+    assert finding_keys(replace(GOOD, advanced=changed)) == {field: key}
 
 
 @pytest.mark.parametrize("wait_s", [None, 0, 86400])
-def test_a_gateway_with_older_data_may_wait_for_ever(wait_s: int | None) -> None:
+def test_stale_wait_may_be_unlimited(wait_s: int | None) -> None:
     wanted = replace(GOOD, advanced=Advanced(stale_wait_s=wait_s))
-    assert found(wanted) == {}
+    assert finding_keys(wanted) == {}
     assert from_dict(to_dict(wanted)) == wanted
 
 
-def test_longest_heartbeat_with_a_lease_that_fits() -> None:
-    assert found(replace(GOOD, advanced=Advanced(heartbeat_ms=1000, lease_s=4))) == {}
+def test_longest_heartbeat_interval_is_valid_with_a_matching_lease() -> None:
+    assert finding_keys(replace(GOOD, advanced=Advanced(heartbeat_ms=1000, lease_s=4))) == {}
     assert rules.detection_ms(GOOD) == 175
 
 
@@ -235,21 +235,21 @@ def test_longest_heartbeat_with_a_lease_that_fits() -> None:
         ("2001:db8:5::1", "reference_off_link"),
     ],
 )
-def test_references(text: str, key: str) -> None:
+def test_reference_addresses_are_validated(text: str, key: str) -> None:
     settings = replace(GOOD, advanced=Advanced(references=(ip_address(text),)))
-    assert found(settings) == {"advanced.references.0": key}
+    assert finding_keys(settings) == {"advanced.references.0": key}
 
 
-def test_a_reference_twice() -> None:
+def test_duplicate_reference_address_is_reported() -> None:
     settings = replace(GOOD, advanced=Advanced(references=(ip_address("10.0.0.9"),) * 2))
-    assert found(settings) == {"advanced.references.1": "duplicate"}
+    assert finding_keys(settings) == {"advanced.references.1": "duplicate"}
 
 
-def test_names_and_ids() -> None:
-    assert found(replace(GOOD, nodes=(Node(A, "gw"), Node(B, "GW ")))) == {"nodes.1.name": "node_name"}
-    assert found(replace(GOOD, nodes=(Node(A, " "), Node(B, "B")))) == {"nodes.0.name": "node_name"}
-    assert "nodes.1.node_id" in found(replace(GOOD, nodes=(Node(A, "A"), Node("x", "B"))))
-    assert found(replace(GOOD, nodes=()))["nodes"] == "node_count"
+def test_node_names_and_ids_are_validated() -> None:
+    assert finding_keys(replace(GOOD, nodes=(Node(A, "gw"), Node(B, "GW ")))) == {"nodes.1.name": "node_name"}
+    assert finding_keys(replace(GOOD, nodes=(Node(A, " "), Node(B, "B")))) == {"nodes.0.name": "node_name"}
+    assert "nodes.1.node_id" in finding_keys(replace(GOOD, nodes=(Node(A, "A"), Node("x", "B"))))
+    assert finding_keys(replace(GOOD, nodes=()))["nodes"] == "node_count"
 
 
 def test_unreadable_addresses_of_a_port_are_left_out() -> None:
@@ -257,9 +257,9 @@ def test_unreadable_addresses_of_a_port_are_left_out() -> None:
     assert own_addresses({"addresses": []}) == []
 
 
-def test_one_end_before_joining() -> None:
+def test_single_link_end_is_validated_before_joining() -> None:
     def key(end: LinkEnd) -> list[tuple[str, str]]:
-        return [(one.key, one.field) for one in rules.check_end(PORTS[B], "B", "sync", end)]
+        return [(finding.key, finding.field) for finding in rules.check_end(PORTS[B], "B", "sync", end)]
 
     assert key(LinkEnd("sync0", ip_interface("10.9.0.2/24"))) == []
     assert key(LinkEnd("sync9", ip_interface("10.9.0.2/24"))) == [("port_missing", "ends.sync.port")]
@@ -270,7 +270,7 @@ def test_one_end_before_joining() -> None:
 
 @pytest.mark.parametrize("name", ["heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s"])
 @pytest.mark.parametrize("number", [10**400, -(10**400)])
-def test_numbers_beyond_all_bounds_are_refused_in_words(name: str, number: int) -> None:
+def test_huge_numbers_are_refused_with_a_message(name: str, number: int) -> None:
     data = to_dict(GOOD)
     data["advanced"][name] = number
     with pytest.raises(ChecksFailed):

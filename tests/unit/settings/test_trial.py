@@ -34,13 +34,13 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Wait:
 
 
 def save(gateway: Gateway, boot_hold_s: int = NEW, **how: Any) -> dict[str, Any]:
-    held = gateway.service.settings()
-    held["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
+    current = gateway.service.settings()
+    current["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
     with user.acting("anna"):
-        return gateway.service.propose(held["settings"], held["revision"], **how)
+        return gateway.service.propose(current["settings"], current["revision"], **how)
 
 
-def tick(*gateways: Gateway) -> None:
+def run_trial_job(*gateways: Gateway) -> None:
     for gateway in gateways:
         gateway.jobs()[trial.JOB][1]()
 
@@ -49,7 +49,7 @@ def waiting(gateway: Gateway) -> Any:
     return gateway.service.settings()["unconfirmed"]
 
 
-def agree(world: World, boot_hold_s: int) -> bool:
+def both_have_boot_hold(world: World, boot_hold_s: int) -> bool:
     deliver(world.a), deliver(world.b)
     a = world.a.store.revision_state()
     b = world.b.store.revision_state()
@@ -68,10 +68,10 @@ def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, sav
     assert expected.items() <= waiting(world.a).items()
     assert waiting(world.a) == waiting(world.b)
     wait(59)
-    tick(world.a, world.b)
+    run_trial_job(world.a, world.b)
     assert hold_s(world.a) == hold_s(world.b) == NEW
     wait(1)
-    tick(world.a, world.b)
+    run_trial_job(world.a, world.b)
     assert hold_s(world.a) == hold_s(world.b) == FORMER
     for gateway in (world.a, world.b):
         assert gateway.event_kinds().count("settings_reverted") == 1
@@ -91,8 +91,8 @@ def test_a_confirmation_on_either_gateway_counts(world: World, wait: Wait, where
         for _ in range(2):
             assert world.gateways[where].service.confirm_settings(number) == {"revision": number, "delivered": True}
     wait(100)
-    tick(world.a, world.b)
-    assert agree(world, NEW)
+    run_trial_job(world.a, world.b)
+    assert both_have_boot_hold(world, NEW)
     for gateway in (world.a, world.b):
         assert [event["user"] for event in gateway.store.events() if event["kind"] == "settings_confirmed"] == ["bert"]
 
@@ -103,7 +103,7 @@ def test_a_restart_of_both_agents_keeps_the_deadline(world: World, wait: Wait) -
     world.restart("A"), world.restart("B")
     assert waiting(world.a)["left_s"] == waiting(world.b)["left_s"] == 20
     wait(25)
-    tick(world.b)
+    run_trial_job(world.b)
     assert hold_s(world.a) == hold_s(world.b) == FORMER
 
 
@@ -114,14 +114,12 @@ def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
     earlier = SimpleNamespace(now=lambda _: datetime.now(UTC) - timedelta(days=1), fromisoformat=datetime.fromisoformat)
     monkeypatch.setattr(clock, "datetime", earlier)
     monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
-    tick(world.restart("B"))
+    run_trial_job(world.restart("B"))
     assert hold_s(world.b) == FORMER
     assert world.b.agent.get(Trials).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
-def test_news_about_the_first_change_does_not_end_the_trial_of_the_second(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_update_of_the_first_trial_does_not_end_the_second(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     save(world.a, confirm_within_s=60)
     sync = world.a.agent.get(SettingsSync)
     commit = sync._commit
@@ -139,44 +137,44 @@ def test_gateways_that_are_cut_off_revert_alone_without_a_conflict(world: World,
     save(world.a, confirm_within_s=60)
     world.cut = True
     wait(65)
-    tick(world.b)
+    run_trial_job(world.b)
     assert (hold_s(world.a), hold_s(world.b)) == (NEW, FORMER)
-    tick(world.a)
+    run_trial_job(world.a)
     world.cut = False
-    assert agree(world, FORMER)
+    assert both_have_boot_hold(world, FORMER)
 
 
 @pytest.mark.parametrize("later_change", [False, True])
-def test_a_gateway_that_was_dead_asks_before_it_reverts(world: World, wait: Wait, later_change: bool) -> None:
+def test_restarted_gateway_asks_its_peer_before_reverting(world: World, wait: Wait, later_change: bool) -> None:
     save(world.a, confirm_within_s=60)
     world.cut = True
     assert not (save(world.b, 10) if later_change else world.b.service.confirm_settings())["delivered"]
     wait(600)
-    tick(world.restart("A"))
+    run_trial_job(world.restart("A"))
     assert hold_s(world.a) == NEW
     world.cut = False
-    tick(world.a)
+    run_trial_job(world.a)
     assert waiting(world.a) is None
-    assert agree(world, 10 if later_change else NEW)
+    assert both_have_boot_hold(world, 10 if later_change else NEW)
 
 
-def test_a_passive_gateway_leaves_it_to_an_active_one_that_it_hears_but_cannot_ask(
+def test_passive_gateway_waits_for_an_active_peer_that_only_sends_heartbeats(
     world: World, wait: Wait, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     peer = {"role": "active", "revision": save(world.a, confirm_within_s=60)["revision"]}
-    seen = world.b.heartbeat.snapshot()
-    monkeypatch.setattr(world.b.heartbeat, "snapshot", lambda: {**seen, "peer": peer})
+    snapshot = world.b.heartbeat.snapshot()
+    monkeypatch.setattr(world.b.heartbeat, "snapshot", lambda: {**snapshot, "peer": peer})
     world.cut = True
     wait(100)
-    tick(world.b)
+    run_trial_job(world.b)
     assert hold_s(world.b) == NEW
     peer["revision"] += 1
-    tick(world.b)
+    run_trial_job(world.b)
     assert hold_s(world.b) == FORMER
 
 
 @pytest.mark.parametrize("message", range(1, 6))
-def test_the_saving_agent_may_die_at_any_step(world: World, wait: Wait, message: int) -> None:
+def test_trial_survives_a_crash_of_the_saving_agent_at_any_step(world: World, wait: Wait, message: int) -> None:
     tap = world.tap
     world.tap = Stop(message, delivered=True)
     with pytest.raises(Stop.Died):
@@ -184,11 +182,11 @@ def test_the_saving_agent_may_die_at_any_step(world: World, wait: Wait, message:
     world.tap = tap
     world.cut = True
     wait(100)
-    tick(world.b)
+    run_trial_job(world.b)
     assert hold_s(world.b) == FORMER
     world.cut = False
-    tick(world.restart("A"))
-    assert agree(world, FORMER)
+    run_trial_job(world.restart("A"))
+    assert both_have_boot_hold(world, FORMER)
 
 
 def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> None:
@@ -196,27 +194,27 @@ def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> N
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     world.cut = False
     wait(20)
-    tick(world.a), deliver(world.a)
+    run_trial_job(world.a), deliver(world.a)
     assert waiting(world.a)["on_both"]
     assert waiting(world.b)["left_s"] == 40
     assert world.b.service.settings()["user"] == world.b.store.events()[0]["user"] == "anna"
 
 
-def test_a_peer_without_trials_gets_the_way_back_as_a_revision(world: World, wait: Wait) -> None:
+def test_peer_without_trials_gets_the_rollback_as_a_revision(world: World, wait: Wait) -> None:
     del world.b.agent.rpc._handlers["trial"]
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
-    tick(world.a)
+    run_trial_job(world.a)
     assert hold_s(world.a) == hold_s(world.b) == FORMER
 
 
 @pytest.mark.parametrize("boot_hold_s", [NEW, 10])
-def test_a_plain_save_is_for_good(world: World, wait: Wait, boot_hold_s: int) -> None:
+def test_save_without_a_confirmation_time_is_permanent(world: World, wait: Wait, boot_hold_s: int) -> None:
     save(world.a, confirm_within_s=60)
     save(world.b, boot_hold_s)
     wait(100)
-    tick(world.a, world.b)
-    assert agree(world, boot_hold_s)
+    run_trial_job(world.a, world.b)
+    assert both_have_boot_hold(world, boot_hold_s)
 
 
 def test_a_refused_second_change_leaves_the_first_on_trial(world: World, wait: Wait) -> None:
@@ -226,43 +224,46 @@ def test_a_refused_second_change_leaves_the_first_on_trial(world: World, wait: W
         save(world.a, 10, confirm_within_s=600)
     world.a.heartbeat.refuse = ""
     wait(60)
-    tick(world.a)
-    assert agree(world, FORMER)
+    run_trial_job(world.a)
+    assert both_have_boot_hold(world, FORMER)
 
 
-def test_a_full_disk_saves_nothing_without_its_way_back(world: World) -> None:
+def test_settings_are_not_saved_if_the_rollback_cannot_be_stored(world: World) -> None:
     with full_disk(world.a.store), pytest.raises(ClusterError):
         save(world.a, confirm_within_s=60)
-    assert agree(world, FORMER)
+    assert both_have_boot_hold(world, FORMER)
 
 
-def test_a_way_back_that_fails_is_an_alarm_and_is_tried_seldom(world: World, wait: Wait) -> None:
+def test_failed_rollback_raises_an_alarm_and_is_retried_slowly(world: World, wait: Wait) -> None:
     save(world.a, confirm_within_s=60)
     wait(60)
     with full_disk(world.a.store), pytest.raises(ClusterError):
-        tick(world.a)
+        run_trial_job(world.a)
     assert "settings_not_reverted" in {alarm["key"] for alarm in world.a.service.status()["alarms"]}
     assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_S
-    tick(world.a)
-    assert agree(world, FORMER)
+    run_trial_job(world.a)
+    assert both_have_boot_hold(world, FORMER)
     assert not list(world.a.agent.get(Trials).alarms())
 
 
-def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wait) -> None:
-    held = world.a.service.settings()
+def test_rollback_restores_own_addresses_that_were_not_in_the_settings(world: World, wait: Wait) -> None:
+    current = world.a.service.settings()
     addresses = {world.a.store.node_id: ["10.0.0.11/24"], world.b.store.node_id: ["10.0.0.12/24"]}
-    wanted = {**held["settings"], "interfaces": [{"port": "lan0", "addresses": addresses}]}
-    answer = world.a.service.propose(wanted, held["revision"], confirm_within_s=60)
+    wanted = {**current["settings"], "interfaces": [{"port": "lan0", "addresses": addresses}]}
+    answer = world.a.service.propose(wanted, current["revision"], confirm_within_s=60)
     assert answer["unconfirmed"]["moves_back"] == {"10.0.0.11": "10.0.0.1", "10.0.0.12": "10.0.0.2"}
     wait(60)
-    tick(world.a)
-    assert [one.heartbeat.own_ports[0]["addresses"] for one in (world.a, world.b)] == [["10.0.0.1/24"], ["10.0.0.2/24"]]
+    run_trial_job(world.a)
+    assert [gateway.heartbeat.own_ports[0]["addresses"] for gateway in (world.a, world.b)] == [
+        ["10.0.0.1/24"],
+        ["10.0.0.2/24"],
+    ]
 
 
-def test_undo_now(world: World) -> None:
+def test_revert_restores_the_former_settings_at_once(world: World) -> None:
     save(world.a, confirm_within_s=60)
     world.b.service.revert_settings()
-    assert agree(world, FORMER)
+    assert both_have_boot_hold(world, FORMER)
     assert waiting(world.a) is None
     with pytest.raises(RequestRefused, match="No settings are waiting"):
         world.a.service.confirm_settings()
@@ -275,16 +276,16 @@ def test_an_unreadable_trial_of_the_peer_is_refused(world: World, junk: dict[str
 
 
 def test_a_dry_run_changes_nothing(world: World) -> None:
-    found = save(world.a, dry_run=True)
-    assert found["differences"] == [{"label": "Start-up delay", "before": "3 s", "after": "9 s"}]
-    assert agree(world, FORMER)
+    result = save(world.a, dry_run=True)
+    assert result["differences"] == [{"label": "Start-up delay", "before": "3 s", "after": "9 s"}]
+    assert both_have_boot_hold(world, FORMER)
 
 
-def test_going_back_restores_a_password_that_is_never_shown(world: World) -> None:
+def test_restoring_a_revision_restores_its_hidden_password(world: World) -> None:
     for password in ("first secret", "second secret"):
-        held = world.a.service.settings()
+        current = world.a.service.settings()
         line = {"name": "dsl", "port": "lan0", "user": "hotel", "password": password}
-        number = world.a.service.propose({**held["settings"], "pppoe": [line]}, held["revision"])["revision"]
+        number = world.a.service.propose({**current["settings"], "pppoe": [line]}, current["revision"])["revision"]
     listed = world.b.service.revisions(limit=2)
     assert listed["more"]
     assert "secret" not in str(listed)

@@ -17,24 +17,24 @@ def user_of(gateway: Gateway, kind: str, text: str) -> str:
     return gateway.store.events()[0]["user"]
 
 
-def test_a_revision_and_its_events_have_the_name(world: World) -> None:
+def test_revision_and_its_events_record_the_user(world: World) -> None:
     with user.acting("Zoë <b>"):
         world.edited("B", boot_hold_s=9)
     for gateway in (world.restart("A"), world.b):
         assert gateway.store.events()[0]["user"] == gateway.service.settings()["user"] == "Zoë <b>"
     world.edited("A", boot_hold_s=8)
-    assert [one["user"] for one in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
+    assert [revision["user"] for revision in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
 
 
 @pytest.mark.parametrize("asked", "AB")
-def test_the_events_of_a_failover_have_the_name_once(world: World, asked: str) -> None:
+def test_failover_events_record_the_user_once(world: World, requester: str) -> None:
     with user.acting("anna"):
-        world.gateways[asked].service.failover()
+        world.gateways[requester].service.failover()
     assert user_of(world.a, "passive", REQUESTED) == user_of(world.b, "active", REQUESTED) == "anna"
     assert user_of(world.b, "active", REQUESTED) == ""
 
 
-def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
+def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> None:
     with user.acting("anna"):
         world.a.service.maintenance(True)
     assert user_of(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
@@ -51,5 +51,5 @@ def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
         (["anna"], ""),
     ],
 )
-def test_a_name_is_one_bounded_line(given: object, kept: str) -> None:
+def test_user_name_is_cleaned_to_one_bounded_line(given: object, kept: str) -> None:
     assert user.cleaned(given) == kept

@@ -112,7 +112,7 @@ def pair(monkeypatch):
 
 
 @pytest.mark.parametrize("step", WORKING)
-def test_a_fault_of_the_active_gateway_alone_is_ill_health(pair, step):
+def test_fault_only_on_the_active_gateway_is_reported_as_unhealthy(pair, step):
     pair.run(1)
     pair.a.result = failing(step)
     pair.run()
@@ -128,7 +128,7 @@ def test_three_failures_in_a_row_are_no_fault(pair):
     assert not pair.was_ill
 
 
-def test_a_fault_of_both_is_an_alarm_without_ill_health_whoever_recovers_first(pair):
+def test_fault_on_both_gateways_raises_an_alarm_but_causes_no_failover(pair):
     pair.run(1)
     pair.a.result = pair.b.result = failing(Step.ROUTER)
     pair.run()
@@ -154,7 +154,7 @@ def test_a_fault_of_the_passive_gateway_fails_its_proof_until_it_is_mended(pair)
 
 
 @pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "was not seen")])
-def test_a_site_without_a_way_for_test_packets_has_no_alarm_and_says_so(pair, result, text):
+def test_site_that_blocks_test_packets_has_no_alarm(pair, result, text):
     pair.a.result = pair.b.result = result
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
@@ -173,7 +173,7 @@ def test_a_portal_that_is_switched_on_later_is_no_fault(pair):
     assert not pair.was_ill
 
 
-def test_a_web_proxy_that_is_switched_on_later_is_no_fault_and_hides_no_other(pair):
+def test_web_proxy_enabled_later_is_no_fault_and_hides_none(pair):
     pair.run()
     pair.a.result = replace(failing(), captures_web=True)
     pair.b.result = failing(Step.TCP)
@@ -204,7 +204,7 @@ def test_a_gateway_that_reboots_with_a_fault_learns_from_its_peer_what_to_expect
     assert "does not get through" in pair.b.alarms()
 
 
-def test_two_restarts_accept_a_change_of_both(pair):
+def test_change_on_both_gateways_is_accepted_after_both_restart(pair):
     pair.run()
     pair.a.result = pair.b.result = failing(Step.NAT)
     for gateway in (pair.a, pair.b):
@@ -215,7 +215,7 @@ def test_two_restarts_accept_a_change_of_both(pair):
     assert not pair.a.alarms() + pair.b.alarms()
 
 
-def test_a_fault_that_follows_the_role_moves_it_once(pair):
+def test_fault_that_follows_the_active_role_causes_one_failover(pair):
     pair.run()
     pair.a.result = failing(Step.FORWARD)
     pair.run()
@@ -238,7 +238,7 @@ def test_a_peer_without_an_uplink_is_not_better(pair):
     assert not pair.was_ill
 
 
-def test_an_older_peer_leaves_the_proof_true_and_the_role_in_place(pair):
+def test_older_peer_causes_neither_a_failed_proof_nor_a_failover(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
 
@@ -267,7 +267,7 @@ def test_each_port_has_a_proof(pair):
     assert [pair.b.proof(f"port_lan{number}").holds for number in range(12)] == [True] * 11 + [False]
 
 
-def test_a_kernel_that_cannot_inject_is_named(pair):
+def test_failed_packet_injection_is_reported(pair):
     pair.b.result = CannotInject("No filter.")
     pair.run()
     assert "cannot be tested" in pair.b.alarms()
@@ -280,7 +280,7 @@ def test_a_malformed_report_is_refused(pair):
 
 
 @pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
-def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, step):
+def test_fault_in_rules_of_the_active_role_ends_after_a_failover(pair, step):
     pair.declare_services()
     pair.b.result = failing(step)
     pair.run()
@@ -298,7 +298,7 @@ def test_a_fault_of_what_only_the_active_gateway_loads_ends_with_the_role(pair, 
 
 
 @pytest.mark.parametrize(("services", "passive_result"), [(("any",), failing()), ((), PORTAL)])
-def test_a_lasting_fault_stays_named_on_the_former_active_gateway(pair, services, passive_result):
+def test_lasting_fault_is_still_reported_on_the_former_active_gateway(pair, services, passive_result):
     pair.declare_services(bool(services))
     pair.b.result = passive_result
     pair.run()
@@ -326,7 +326,7 @@ def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
 
 
 @pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "does not route"), (failing(Step.NAT), "without NAT")])
-def test_the_proof_names_what_only_the_active_gateway_has_shown(pair, result, text):
+def test_proof_names_steps_that_only_the_active_gateway_has_passed(pair, result, text):
     pair.declare_services()
     pair.b.result = result
     pair.run()
@@ -343,7 +343,7 @@ def test_the_proof_names_a_portal_only_if_one_was_met(pair, result):
 
 
 @pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
-def test_rules_for_the_virtual_macs_device_alone_are_no_fault_of_the_passive_gateway(pair, monkeypatch, named):
+def test_rules_only_for_the_macvlan_are_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
     monkeypatch.setattr(manager, "read_references", lambda: [named])
     monkeypatch.setattr(manager, "left_behind", lambda names, old, _new: [name for name in names if name == old])
     virtual_ips = (replace(SETTINGS.virtual_ips[0], virtual_mac=True),)
