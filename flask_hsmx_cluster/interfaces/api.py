@@ -25,7 +25,7 @@ class AddressComparison(TypedDict):
     gateway: str
     wanted: list[str]
     present: list[str] | None
-    ok: bool
+    ok: bool | None
     text: str
 
 

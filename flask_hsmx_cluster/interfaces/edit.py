@@ -48,14 +48,14 @@ class Row:
 
 
 @dataclass(frozen=True)
-class Fetched:
+class FetchedAddresses:
     """The peer's addresses, matched with this gateway's ports.
 
-    :param found: its own addresses by port, for ports of the same name.
+    :param addresses: its own addresses by port, for ports of the same name.
     :param unmatched: messages about ports without a match.
     """
 
-    found: Mapping[str, tuple[str, ...]]
+    addresses: Mapping[str, tuple[str, ...]]
     unmatched: tuple[str, ...]
 
 
@@ -177,7 +177,7 @@ def with_addresses(
     return {**settings, "interfaces": sorted(rest, key=lambda item: item["port"])}
 
 
-def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> Fetched:
+def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> FetchedAddresses:
     """Match the other gateway's ports with those of the section, by identical names only.
 
     :param names: of the section's rows.
@@ -204,7 +204,7 @@ def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: I
     messages = [*unmatched[:MAX_REPORTED]]
     if (more := len(names) - len(matched) + len(only_on_peer) - len(messages)) > 0:
         messages.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
-    return Fetched(matched, tuple(messages))
+    return FetchedAddresses(matched, tuple(messages))
 
 
 def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence[str]) -> str:

@@ -6,7 +6,7 @@ from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm, AlarmRegistry
-from .other_managers import check_forwarding, check_managers, in_words, managers_of
+from .other_managers import check_forwarding, check_managers, describe_manager, managers_of
 
 #: Periods of the jobs, s.
 RESTORE_INTERVAL_S = 5.0
@@ -39,4 +39,4 @@ class InterfaceManager(Manager):
         findings = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
         self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
         self.update_alarms()
-        return "; ".join(map(in_words, managers)) or "nothing else configures the network"
+        return "; ".join(map(describe_manager, managers)) or "nothing else configures the network"

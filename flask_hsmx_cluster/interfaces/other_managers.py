@@ -364,7 +364,7 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
             )
 
 
-def in_words(manager: OtherManager) -> str:
+def describe_manager(manager: OtherManager) -> str:
     """Return what a program does with the shared ports."""
     if manager.removes:
         return f"{manager.name} manages {_join_first_few(manager.removes)}, and takes foreign addresses away"

@@ -28,7 +28,7 @@ def build_report(
     return {
         "interfaces": write(rows),
         "read_back": write(edit.read_back(settings, current["node_id"], ports, peer_ports)),
-        "fetched": write(peer.found),
+        "fetched": write(peer.addresses),
         "unmatched": list(peer.unmatched) if peer_ports is not None else [],
         "unanswered": write(error.as_dict()) if error else None,
     }

@@ -8,7 +8,14 @@ from collections.abc import Iterator, Mapping
 from ..core.health.ports import PortJson
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, NetworkIndex, address_fault, bad_address
+from ..settings.addressing import (
+    LINK_NAMES,
+    PORT_NAME,
+    UNKNOWN_GATEWAY_REMEDY,
+    NetworkIndex,
+    address_fault,
+    address_finding,
+)
 from ..settings.model import Settings
 from ..settings.ports import KnownPorts, own_addresses
 from ..values import Address, Interface
@@ -85,7 +92,12 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
             where = _field_path(entry.port, node)
             name = names.get(node, _UNKNOWN)
             if node not in names:
-                yield Finding("interface_node", Sentence("An address belongs to an unknown gateway."), NO_MEMBER, where)
+                yield Finding(
+                    "interface_node",
+                    Sentence("An address belongs to an unknown gateway."),
+                    UNKNOWN_GATEWAY_REMEDY,
+                    where,
+                )
             elif not PORT_NAME.fullmatch(entry.port):
                 yield Finding(
                     "port_missing",
@@ -120,7 +132,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
     for _entry, _node, address, where in _entries(settings):
         if fault := address_fault(address):
-            yield bad_address(address, fault, where)
+            yield address_finding(address, fault, where)
 
 
 def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:

@@ -232,7 +232,7 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
                 "address on its own line."
             )
         )
-    separator = next((sign for sign in line.strip() if sign in SEPARATORS), ",")
+    separator = next((char for char in line.strip() if char in SEPARATORS), ",")
     try:
         (address, *rest), _taken = cells([line.strip()], separator)
         parsed = parsing.parse_address(address)

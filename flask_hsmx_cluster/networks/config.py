@@ -17,7 +17,7 @@ MAX_ALIASES = 2000
 MAX_ALIASES6 = 200
 MAX_ROUTES = 64
 #: Longest name of a network and note of an alias, characters.
-MAX_WORDS = 64
+MAX_LABEL_LENGTH = 64
 #: Modes of router advertisements. "": none are sent. *slaac*: guests generate their addresses. *stateless-dhcp*: the
 #: same, with other options from DHCPv6. *dhcp*: DHCPv6 also assigns addresses.
 ADVERTISE = ("", "slaac", "stateless-dhcp", "dhcp")

@@ -291,8 +291,8 @@ def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection
 
 def _parse_label(text: str) -> str:
     text = parsing.tidy(text)
-    if len(text) > config.MAX_WORDS:
-        raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_WORDS))
+    if len(text) > config.MAX_LABEL_LENGTH:
+        raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_LABEL_LENGTH))
     if unprintable := next((char for char in text if not char.isprintable()), ""):
         raise ValueError(
             _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(unprintable))

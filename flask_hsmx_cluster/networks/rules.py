@@ -12,7 +12,7 @@ from ipaddress import ip_interface
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import PORT_NAME, NetworkIndex, address_fault, bad_address
+from ..settings.addressing import PORT_NAME, NetworkIndex, address_fault, address_finding
 from ..settings.model import MAX_SIZE, Settings, to_dict
 from ..settings.model import router_of as router_of
 from ..settings.ports import KnownPorts, own_addresses
@@ -21,9 +21,9 @@ from .config import (
     MAX_ADVERTISED,
     MAX_ALIASES,
     MAX_ALIASES6,
+    MAX_LABEL_LENGTH,
     MAX_NETWORKS,
     MAX_ROUTES,
-    MAX_WORDS,
     Alias,
     Network,
 )
@@ -111,7 +111,7 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
 def _check_entries(settings: Settings) -> Iterator[Finding]:
     for where, entry in entries(settings):
         if fault := address_fault(entry.address):
-            yield bad_address(entry.address, fault, f"{where}.address")
+            yield address_finding(entry.address, fault, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
             yield Finding(
                 "port_missing",
@@ -120,14 +120,14 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
                 f"{where}.port",
             )
         label = entry.name if isinstance(entry, Network) else entry.note
-        if len(label) > MAX_WORDS or not label.isprintable():
+        if len(label) > MAX_LABEL_LENGTH or not label.isprintable():
             yield Finding(
                 "words",
                 Sentence(
                     "The name or note of %(address)s is longer than %(limit)s characters or contains "
                     "unprintable characters.",
                     address=entry.address,
-                    limit=MAX_WORDS,
+                    limit=MAX_LABEL_LENGTH,
                 ),
                 Sentence("Shorten or correct it."),
                 f"{where}.{'name' if isinstance(entry, Network) else 'note'}",

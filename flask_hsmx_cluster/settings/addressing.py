@@ -13,7 +13,7 @@ from ..values import Interface
 #: Port names that Linux accepts and that are safe to display and pass on.
 PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
 ADDRESS_REMEDY = Sentence("Enter the address of a host with its prefix length, for example 192.0.2.10/24.")
-NO_MEMBER = Sentence("Remove it, or name a gateway of the cluster.")
+UNKNOWN_GATEWAY_REMEDY = Sentence("Remove it, or name a gateway of the cluster.")
 LINK_NAMES = {
     "sync": Sentence("sync link"),
     "backup": Sentence("backup link"),
@@ -54,7 +54,7 @@ def address_fault(interface: Interface) -> str:
     return ""
 
 
-def bad_address(address: object, fault: str, field: str) -> Finding:
+def address_finding(address: object, fault: str, field: str) -> Finding:
     """Return the finding for a result of :func:`address_fault`."""
     return Finding(
         "address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault), ADDRESS_REMEDY, field

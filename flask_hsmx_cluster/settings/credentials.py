@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ..core.settings.json_form import ConnectionJson, SettingsJson, TargetJson
-from ..core.settings.notify import Target, shown_address
+from ..core.settings.notify import Target, masked_address
 from .api import CurrentSettings
 from .model import Settings
 
@@ -40,7 +40,7 @@ def without_tokens(current: CurrentSettings) -> CurrentSettings:
 def _without_url_paths(settings: SettingsJson) -> SettingsJson:
     if "notify" not in settings:
         return settings
-    return {**settings, "notify": [{**row, "address": shown_address(row)} for row in settings["notify"]]}
+    return {**settings, "notify": [{**row, "address": masked_address(row)} for row in settings["notify"]]}
 
 
 def with_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
@@ -76,7 +76,7 @@ def _restore_targets(rows: list[TargetJson], targets: Sequence[Target]) -> Itera
 
 def _with_url_path(row: TargetJson, targets: Sequence[Target]) -> TargetJson:
     for target in targets:
-        displayed = (target.name, target.kind, shown_address(target.as_dict()))
+        displayed = (target.name, target.kind, masked_address(target.as_dict()))
         if (row.get("name"), row.get("kind"), row.get("address")) == displayed:
             return {**row, "address": target.address}
     return row

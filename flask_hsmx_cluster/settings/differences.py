@@ -15,7 +15,7 @@ from ..core.settings.json_form import (
     TargetJson,
     VirtualIPJson,
 )
-from ..core.settings.notify import shown_address
+from ..core.settings.notify import masked_address
 from ..errors import RequestRefused
 from ..interfaces.config import MAX_ADDRESSES
 from ..sentence import Sentence, joined
@@ -62,7 +62,7 @@ def _changed_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
     former = {entry["name"]: entry for entry in before.get("notify", [])}
     for entry in after.get("notify", []):
         old = former.get(entry["name"], entry)
-        if old["address"] != entry["address"] and shown_address(old) == shown_address(entry):
+        if old["address"] != entry["address"] and masked_address(old) == masked_address(entry):
             yield Line(Sentence("URL path of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
 
 
@@ -112,7 +112,7 @@ def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[st
     return {address: _find_replacement(address, former[address], former, coming) for address in removed[:MAX_MOVES]}
 
 
-def as_they_are(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
+def with_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
     """Return ``before`` with the own addresses that ``after`` replaces although no settings have stated them.
 
     Without them, going back would leave the new addresses on their interfaces.
@@ -291,7 +291,7 @@ def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         yield (
             Sentence("Notification %(name)s", name=target["name"]),
             _join_texts(
-                shown_address(target),
+                masked_address(target),
                 mail and target["security"],
                 target["user"] and Sentence("user %(name)s", name=target["user"]),
                 target["sender"] and Sentence("from %(address)s", address=target["sender"]),

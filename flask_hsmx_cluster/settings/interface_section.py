@@ -50,7 +50,7 @@ def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, s
     for row in form.interfaces:
         port = row.form.port.data
         field = row.form.other
-        addresses = "\n".join(fetched.found.get(port, ()))
+        addresses = "\n".join(fetched.addresses.get(port, ()))
         if addresses and not field.data:
             field.data = addresses
             field.render_kw = {"class": "hsmx-fetched"}

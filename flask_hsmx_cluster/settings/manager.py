@@ -149,7 +149,7 @@ class SettingsManager(Manager):
         revision_state = self._cluster.require_revision_state()
         ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
         after = to_dict(settings)
-        before = differences.as_they_are(to_dict(revision_state.applied.settings), after, ports)
+        before = differences.with_replaced_addresses(to_dict(revision_state.applied.settings), after, ports)
         summary = differences.summary(before, after)
         return {
             "revision": base_revision,

@@ -136,7 +136,7 @@ def _needs_trial(current: FormedSettings, wanted: SettingsJson) -> bool:
 def preview_changes(current: FormedSettings, wanted: SettingsJson) -> Changes:
     """Return what saving the settings would change."""
     after = to_dict(from_dict(wanted))
-    before = differences.as_they_are(current["settings"], after, {current["node_id"]: ports()})
+    before = differences.with_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
     moves = link_moves(differences.moves(before, after, first=_own_address()))
     within_s = CONFIRM_TIMEOUT_S if _needs_trial(current, wanted) else None
     return {**differences.summary(before, after), "moves": moves, "within_s": within_s}

@@ -15,7 +15,7 @@ from ..notify import rules as notify_rules
 from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
 from ..values import Address
-from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, address_fault, bad_address, overlap
+from .addressing import LINK_NAMES, PORT_NAME, UNKNOWN_GATEWAY_REMEDY, address_fault, address_finding, overlap
 from .credentials import without_passwords as masked  # noqa: F401
 from .model import (
     ANNOUNCE_REFRESH_S,
@@ -126,7 +126,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
         yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
         if fault := address_fault(vip.address):
-            yield bad_address(vip.address, fault, f"virtual_ips.{at}.address")
+            yield address_finding(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
             yield _no_port(f"virtual_ips.{at}.port")
         for earlier in settings.virtual_ips[:at]:
@@ -210,7 +210,7 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
         for node_id in link.ends:
             if node_id not in members:
                 where = f"links.{link.kind}.{node_id}"
-                yield Finding("link_end", Sentence("A link ends on an unknown gateway."), NO_MEMBER, where)
+                yield Finding("link_end", Sentence("A link ends on an unknown gateway."), UNKNOWN_GATEWAY_REMEDY, where)
         for node_id, name in members.items():
             if node_id not in link.ends:
                 yield Finding(
@@ -231,7 +231,7 @@ def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     if not PORT_NAME.fullmatch(end.port):
         yield _no_port(f"{where}.port")
     if fault := address_fault(end.address):
-        yield bad_address(end.address, fault, f"{where}.address")
+        yield address_finding(end.address, fault, f"{where}.address")
 
 
 def _check_ends_together(link: Link) -> Iterator[Finding]:
@@ -291,7 +291,7 @@ def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> 
     if not PORT_NAME.fullmatch(end.port):
         return [_no_port(f"{where}.port")]
     if fault := address_fault(end.address):
-        return [bad_address(end.address, fault, f"{where}.address")]
+        return [address_finding(end.address, fault, f"{where}.address")]
     return list(_check_end_port({port["name"]: port for port in ports}, name, end, where))
 
 

@@ -31,7 +31,7 @@ from ..preflight import address_conflicts, checks
 from ..sentence import Sentence
 from . import api, revisions, rules
 from .credentials import with_stored_credentials
-from .differences import as_they_are
+from .differences import with_replaced_addresses
 from .model import Settings, from_dict, to_dict
 from .peer_api import (
     AbortRevision,
@@ -102,7 +102,7 @@ class SettingsSync:
             unprobed = address_conflicts.unprobed(_new_entries(settings, present))
             revision = self._draft(revision_state, settings)
             if on_drafted:
-                on_drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
+                on_drafted(revision, from_dict(with_replaced_addresses(to_dict(present), to_dict(settings), ports)))
             return {"revision": revision.number, "delivered": self._commit(revision), "unprobed": unprobed}
 
     def validate(

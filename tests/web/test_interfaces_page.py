@@ -138,7 +138,7 @@ def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: Fa
 
 
 @pytest.mark.parametrize(
-    ("changes", "field", "words"),
+    ("changes", "field", "message"),
     [
         ({"interfaces__1__other": "203.0.113.2/29"}, "interfaces-1-other", "203.0.113.2 is in use: gateway-a has it"),
         ({"interfaces__1__other": "10.0.0.100/24"}, "interfaces-1-other", "is a virtual IP"),

@@ -88,7 +88,7 @@ class Target:
         return read(cls, row)
 
 
-def shown_address(row: TargetJson) -> str:
+def masked_address(row: TargetJson) -> str:
     """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
     address = row["address"]
     with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None

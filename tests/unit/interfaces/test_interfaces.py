@@ -243,7 +243,7 @@ def test_port_with_too_many_addresses_keeps_them_all() -> None:
     assert [row.port for row in table] == ["wan1"]
     assert edit.crowded_ports(ports) == ["wan0"]
     result = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
-    assert list(result.finding_keys) == ["wan1"]
+    assert list(result.addresses) == ["wan1"]
     assert result.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(settings_with(own("wan0", b=many[0])))
     (row,) = edit.rows(settings, A, ports[:1])
@@ -275,7 +275,7 @@ def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
     ]
     result = edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
-    assert result.finding_keys == {"wan0": ("203.0.113.3/29",)}
+    assert result.addresses == {"wan0": ("203.0.113.3/29",)}
     assert list(result.unmatched) == [
         "lan0 has no address on the other gateway.",
         "wan1 has its address from DHCP or a router on the other gateway: nothing to enter.",
@@ -289,24 +289,24 @@ def test_hostile_port_names_are_not_fetched_and_are_truncated() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
     result = edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
-    assert result.finding_keys == {}
+    assert result.addresses == {}
     assert result.unmatched[0] == "wan0 is only on this gateway."
     assert all(len(text) < 120 and text.isprintable() for text in result.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
     result = edit.fetched(to_dict(GOOD), B, ["wan0"], many)
-    assert result.finding_keys == {}
+    assert result.addresses == {}
     assert len(result.unmatched) == 21
     assert result.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
     result = edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
-    assert result.finding_keys == {}
+    assert result.addresses == {}
     assert "several times" in result.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
 def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
     result = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names])
-    assert set(result.finding_keys) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
+    assert set(result.addresses) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
 
 
 @pytest.mark.parametrize(

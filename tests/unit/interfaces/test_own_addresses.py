@@ -141,7 +141,7 @@ def test_full_disk_does_not_stop_applied_addresses(tmp_path: Path, monkeypatch: 
     def refuse(*_arguments: object) -> None:
         raise ConfigError("The own addresses cannot be written.")
 
-    monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses._write", refuse)
+    monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses._write_file", refuse)
     machine.change("203.0.113.3/29")
     assert "203.0.113.3/29" in machine.addresses
     assert machine.events[0][0] == "own_addresses_failed"

@@ -26,7 +26,7 @@ def test_revision_and_its_events_record_the_user(world: World) -> None:
     assert [revision["user"] for revision in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
 
 
-@pytest.mark.parametrize("asked", "AB")
+@pytest.mark.parametrize("requester", "AB")
 def test_failover_events_record_the_user_once(world: World, requester: str) -> None:
     with user.acting("anna"):
         world.gateways[requester].service.failover()
