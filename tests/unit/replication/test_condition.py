@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
+from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
 from .test_manager import LOOK, Replicator
 from .test_manager_set_up import manager_of
@@ -30,8 +31,8 @@ def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
     monkeypatch.setitem(LOOK, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
-        manager._on_alarms("b" * 32, {"alarms": [alarm]})
-    manager.tend()
+        manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
+    manager.poll()
     assert manager.is_healthy() is healthy
 
 
@@ -49,13 +50,13 @@ def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
 
     monkeypatch.setattr(replicator, "ask", ask)
     with pytest.raises(RequestRefused):
-        manager.tend()
+        manager.poll()
     assert manager.is_healthy() is (condition is Condition.SOUND)
 
 
 def test_the_census_ends_with_the_membership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     manager = manager_of(tmp_path, Replicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
-    monkeypatch.setattr(manager._cluster, "heads", lambda: None)
+    monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)
     manager.set_up()
     assert not (tmp_path / CENSUS_FILE).exists()
