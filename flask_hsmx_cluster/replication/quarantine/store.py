@@ -7,10 +7,10 @@ Transactions that are already stored are recognised, so a repeated run adds noth
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
-from datetime import datetime, tzinfo
+from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Final
 from uuid import UUID, uuid4
 
@@ -18,8 +18,7 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ...sentence import Sentence
-from ..catalog import Name, SharedTable, Wanted, shared_tables
-from ..catalog import describe as describe_tables
+from ..catalog import Name, SharedTable, shared_tables
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..pgoutput import (
@@ -41,19 +40,16 @@ from ..pgoutput import (
     lsn_to_int,
 )
 from ..row_sql import Key
-from ..scope import Scope
-from . import label
-from .api import Operation
-from .api import Values as Values
-from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter, State, ValueField
+from .filter import VALUE_FIELDS, Filter, Operation, State, ValueField
+from .filter import Values as Values
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
-FETCH: Final = 200
+FETCH_MESSAGES: Final = 200
 #: Rows, and bytes in them, that are held in memory before they are written.
 WRITE_ROWS: Final = 5000
 WRITE_BYTES: Final = 16 << 20
 #: Rows that are held in memory when they are shown.
-SHOW: Final = 5
+FETCH_ROWS: Final = 5
 
 #: Identifies a change's transaction, and sorts transactions by their commits. Rows found by comparison have no ``xid``.
 TRANSACTION: Final = "kept_at, end_lsn, (CASE xid WHEN 0 THEN id + 4294967296 ELSE xid END)"
@@ -99,12 +95,8 @@ UPDATE hsmx_cluster.quarantine SET old_row = NULL WHERE id = ANY(ARRAY(
 _COLUMNS = "id, batch, source_node, term, end_lsn::text, committed_at, kept_at, schema_name, table_name, operation, \
 key, new_row, old_row, state, note"
 #: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
-_CUT = """CASE WHEN {0} IS NOT NULL THEN coalesce((
+_TRUNCATED_VALUES = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
-#: The last change that has a row's values. Those of a deletion may be unknown.
-_LAST_VALUES = f"""SELECT {_CUT.format("new_row", label.LONGEST + 1)} FROM hsmx_cluster.quarantine
-WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
-ORDER BY id + 0 DESC LIMIT 1"""
 _ROW = "schema_name, table_name, coalesce(key, 'null')"
 
 
@@ -150,7 +142,7 @@ class QuarantinedRow:
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
     :param old_row: the row before the change, if known.
-    :param label: what people know the row by; see :class:`Labels`.
+    :param label: what people know the row by; see :class:`.Labels`.
     """
 
     id: int
@@ -197,7 +189,7 @@ class Changes:
     def __init__(self, tables: Iterable[SharedTable]) -> None:
         self._by_oid = {table.oid: table for table in tables}
         self._by_name = {(table.schema, table.name): table for table in self._by_oid.values()}
-        self._places: dict[int, tuple[Relation, tuple[int, ...]]] = {}
+        self._positions: dict[int, tuple[Relation, tuple[int, ...]]] = {}
 
     def table(self, relation: Relation) -> SharedTable | None:
         """Return a relation's table, which may have been renamed since; None for a partition or what is not shared."""
@@ -218,28 +210,28 @@ class Changes:
 
     def columns(self, relation: Relation) -> int:
         """Return how many of a row's first columns have the whole key."""
-        return max(self._placed(relation), default=-1) + 1
+        return max(self._key_positions(relation), default=-1) + 1
 
     def _key(self, relation: Relation, row: Row, old: Row | None = None) -> Key | None:
         """Return the key of a row. An unchanged TOAST value in the key is taken from the old row."""
         key = []
-        for place in self._placed(relation):
-            value = row[place]
+        for position in self._key_positions(relation):
+            value = row[position]
             if value is UNCHANGED and old is not None:
-                value = old[place]
+                value = old[position]
             if not isinstance(value, str):
                 return None
             key.append(value)
         return tuple(key) or None
 
-    def _placed(self, relation: Relation) -> tuple[int, ...]:
+    def _key_positions(self, relation: Relation) -> tuple[int, ...]:
         """Return the positions of the key columns; empty if the table had another key at that time."""
-        known = self._places.get(relation.id)
+        known = self._positions.get(relation.id)
         if known is None or known[0] is not relation:
             table = self.table(relation)
-            sent = {column.name: place for place, column in enumerate(relation.columns) if column.in_key}
+            sent = {column.name: position for position, column in enumerate(relation.columns) if column.in_key}
             key = table.key if table and set(table.key) <= set(sent) else ()
-            known = self._places[relation.id] = relation, tuple(sent[name] for name in key)
+            known = self._positions[relation.id] = relation, tuple(sent[name] for name in key)
         return known[1]
 
 
@@ -265,11 +257,11 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
         transactions = kept = 0
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
-            cursor.itersize = FETCH
+            cursor.itersize = FETCH_MESSAGES
             cursor.execute(peek(slot.name, upto, slot.publications))
             writer = _Writer(own, batch, source, Changes(shared_tables(own, slot.publications).values()), known)
             stream = (data for (data,) in cursor)
-            writer.take(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
+            writer.write_stream(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
             transactions += writer.transactions
             kept += writer.rows
         own.execute(_DIRTY, (batch,))
@@ -300,11 +292,11 @@ class _Writer:
         self._source = source
         self._changes = changes
         self._known = known
-        self._waiting: list[list[Any]] = []
+        self._buffered: list[list[Any]] = []
         self._size = 0
         self._written_early = False
 
-    def take(self, stream: Iterable[bytes], fork: int, own: int) -> None:
+    def write_stream(self, stream: Iterable[bytes], fork: int, own: int) -> None:
         """Read whole transactions, and keep those after both the fork and our last promotion."""
         begin: Begin | None = None
         wanted = False
@@ -312,7 +304,7 @@ class _Writer:
         for message in Decoder().decode_all(stream):
             if isinstance(message, Begin):
                 begin = message
-                first = len(self._waiting)
+                first = len(self._buffered)
                 # Decided by where the commit record begins, because that is known first; checked at the commit.
                 wanted = begin.final_lsn >= max(fork, own) and (begin.xid, begin.committed_at) not in self._known
             elif isinstance(message, Origin):
@@ -320,22 +312,22 @@ class _Writer:
             elif isinstance(message, Commit):
                 if begin is None or (begin.final_lsn >= fork) != (message.end_lsn > fork):
                     raise MalformedMessage(Sentence("%(fork)s is inside a transaction", fork=int_to_lsn(fork)))
-                self._end(begin, message, first)
+                self._end_transaction(begin, message, first)
                 begin = None
             elif isinstance(message, Change) and wanted:
                 if begin is None:
                     raise MalformedMessage(Sentence("a change outside a transaction"))
-                self._change(message, begin)
+                self._buffer_change(message, begin)
         if begin is not None:
             raise MalformedMessage(Sentence("an unterminated transaction"))
         self._write()
 
-    def _change(self, change: Change, begin: Begin) -> None:
+    def _buffer_change(self, change: Change, begin: Begin) -> None:
         for relation in change.relations if isinstance(change, Truncate) else (change.relation,):
             table = self._changes.table(relation)
             name = (table.schema, table.name) if table else (relation.schema, relation.table)
-            values = _values(change, relation, table.key if table else None)
-            self._waiting.append(
+            values = _to_json_values(change, relation, table.key if table else None)
+            self._buffered.append(
                 [
                     self._batch,
                     self._source.node,
@@ -349,31 +341,33 @@ class _Writer:
                 ]
             )
             self._size += sum(len(value) for row in values[1:] if row for value in row.obj.values() if value)
-        if len(self._waiting) >= WRITE_ROWS or self._size >= WRITE_BYTES:
+        if len(self._buffered) >= WRITE_ROWS or self._size >= WRITE_BYTES:
             self._written_early = True
             self._write()
 
-    def _end(self, begin: Begin, commit: Commit, first: int) -> None:
+    def _end_transaction(self, begin: Begin, commit: Commit, first: int) -> None:
         end = int_to_lsn(commit.end_lsn)
         if self._written_early:
             self._own.execute(_SET_END, (end, self._batch, begin.xid, _UNKNOWN_END))
             first = 0
-        for row in self._waiting[first:]:
+        for row in self._buffered[first:]:
             row[4] = end
-        if self._written_early or len(self._waiting) > first:
+        if self._written_early or len(self._buffered) > first:
             self.transactions += 1
         self._written_early = False
 
     def _write(self) -> None:
-        self.rows += len(self._waiting)
+        self.rows += len(self._buffered)
         with self._own.cursor() as cursor, cursor.copy(_COPY) as copy:
-            for row in self._waiting:
+            for row in self._buffered:
                 copy.write_row(row)
-        self._waiting.clear()
+        self._buffered.clear()
         self._size = 0
 
 
-def _values(change: Change, relation: Relation, key: tuple[str, ...] | None) -> tuple[Operation, *tuple[Any, ...]]:
+def _to_json_values(
+    change: Change, relation: Relation, key: tuple[str, ...] | None
+) -> tuple[Operation, *tuple[Any, ...]]:
     """Return the operation and, as JSON, the row's key, the row afterwards and before.
 
     The key is the one that the row had before the change.
@@ -382,33 +376,33 @@ def _values(change: Change, relation: Relation, key: tuple[str, ...] | None) -> 
         return "truncate", None, None, None
     whole = relation.identity == "f"
     columns = key or tuple(column.name for column in relation.columns if column.in_key or whole)
-    new = None if isinstance(change, Delete) else _named(relation, change.new)
-    old = None if isinstance(change, Insert) or change.old is None else _named(relation, change.old)
+    new = None if isinstance(change, Delete) else _values_by_column(relation, change.new)
+    old = None if isinstance(change, Insert) or change.old is None else _values_by_column(relation, change.old)
     before = old or new or {}
     row_key = {name: before.get(name) for name in columns}
     operation: Operation = "insert" if isinstance(change, Insert) else "update" if new is not None else "delete"
     return operation, Jsonb(row_key), new and Jsonb(new), Jsonb(old) if old and whole else None
 
 
-def _named(relation: Relation, row: Row) -> Values:
+def _values_by_column(relation: Relation, row: Row) -> Values:
     return {column.name: value for column, value in zip(relation.columns, row, strict=True) if value is not UNCHANGED}
 
 
 # Showing -----------------------------------------------------------------------------------------------------------
 
 
-def stream(own: Connection, only: Filter, longest: int) -> Generator[QuarantinedRow, None, None]:
+def stream(own: Connection, only: Filter, max_length: int) -> Generator[QuarantinedRow, None, None]:
     """Yield rows in the order in which the changes were made, few at a time.
 
-    :param longest: characters of each value.
+    :param max_length: characters of each value.
     """
-    condition, parameters = where(only)
-    columns = _columns(longest)
+    condition, parameters = build_condition(only)
+    columns = _select_columns(max_length)
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE {condition} AND id > %s ORDER BY id LIMIT %s"
     with own.transaction(), own.cursor("hsmx_quarantine") as cursor:
-        cursor.itersize = SHOW
-        for found in cursor.execute(query.encode(), (*parameters, only.after, only.limit)):
-            yield QuarantinedRow(*found)
+        cursor.itersize = FETCH_ROWS
+        for values in cursor.execute(query.encode(), (*parameters, only.after, only.limit)):
+            yield QuarantinedRow(*values)
 
 
 @dataclass(frozen=True)
@@ -424,9 +418,9 @@ class Group:
     rows: int
 
 
-def groups(own: Connection, only: Filter) -> list[Group]:
+def list_groups(own: Connection, only: Filter) -> list[Group]:
     """Return the rows that have changes. The tables take turns, so that a busy one hides no other."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), count(*), count(*) OVER (PARTITION BY schema_name, table_name)
         FROM hsmx_cluster.quarantine WHERE {condition} GROUP BY schema_name, table_name, key
@@ -434,8 +428,8 @@ def groups(own: Connection, only: Filter) -> list[Group]:
     return [Group(*group) for group in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
-def count(own: Connection, only: Filter) -> int:
-    condition, parameters = where(only)
+def count_rows(own: Connection, only: Filter) -> int:
+    condition, parameters = build_condition(only)
     return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
 
 
@@ -450,19 +444,19 @@ def newest(own: Connection) -> int:
     return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
-def row(own: Connection, row_id: int, longest: int | None = None) -> QuarantinedRow | None:
+def read_row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
     """Return one row.
 
-    :param longest: characters of each value; None: all of them.
+    :param max_length: characters of each value; None: all of them.
     """
-    columns = _COLUMNS if longest is None else _columns(longest)
+    columns = _COLUMNS if max_length is None else _select_columns(max_length)
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE id = %s"
-    found = own.execute(query.encode(), (row_id,)).fetchone()
-    return None if found is None else QuarantinedRow(*found)
+    values = own.execute(query.encode(), (row_id,)).fetchone()
+    return None if values is None else QuarantinedRow(*values)
 
 
-def piece(
-    own: Connection, row_id: int, which: ValueField, column: str, offset: int, most: int
+def read_value_part(
+    own: Connection, row_id: int, which: ValueField, column: str, offset: int, max_length: int
 ) -> tuple[str, int] | None:
     """Return part of a value and its total length in characters, or None if it doesn't exist.
 
@@ -471,25 +465,34 @@ def piece(
     assert which in VALUE_FIELDS
     value = f"{which} ->> %s"
     query = f"SELECT substr({value}, %s, %s), length({value}) FROM hsmx_cluster.quarantine WHERE id = %s"
-    found = own.execute(query.encode(), (column, offset + 1, most, column, row_id)).fetchone()
-    return None if found is None or found[0] is None else (found[0], found[1])
+    part = own.execute(query.encode(), (column, offset + 1, max_length, column, row_id)).fetchone()
+    return None if part is None or part[0] is None else (part[0], part[1])
 
 
-def ids(own: Connection, only: Filter) -> list[int]:
+def read_last_values(own: Connection, table: Name, key: Values, max_length: int) -> Values | None:
+    """Return a row as its last change with values has left it. Those of a deletion may be unknown."""
+    query = f"""SELECT {_TRUNCATED_VALUES.format("new_row", max_length)} FROM hsmx_cluster.quarantine
+WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
+ORDER BY id + 0 DESC LIMIT 1"""
+    values: Values | None = fetch_one(own, query, Jsonb(key), Jsonb(key), *table)
+    return values
+
+
+def list_ids(own: Connection, only: Filter) -> list[int]:
     """Return the rows' ids, in the order in which the changes were made."""
-    condition, parameters = where(only)
+    condition, parameters = build_condition(only)
     query = f"SELECT id FROM hsmx_cluster.quarantine WHERE {condition} AND id > %s ORDER BY id LIMIT %s"
-    return [found for (found,) in own.execute(query.encode(), (*parameters, only.after, only.limit))]
+    return [change_id for (change_id,) in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
-def _columns(longest: int) -> str:
+def _select_columns(max_length: int) -> str:
     columns = _COLUMNS
     for name in VALUE_FIELDS:
-        columns = columns.replace(name, _CUT.format(name, longest))
+        columns = columns.replace(name, _TRUNCATED_VALUES.format(name, max_length))
     return columns
 
 
-def where(only: Filter) -> tuple[str, list[object]]:
+def build_condition(only: Filter) -> tuple[str, list[object]]:
     """Return the SQL condition of a filter, and its parameters."""
     conditions: dict[str, object] = {
         "state = %s": only.state,
@@ -506,46 +509,7 @@ def where(only: Filter) -> tuple[str, list[object]]:
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 
-class Labels:
-    """Adds labels to quarantined rows. Each table is looked up once."""
-
-    def __init__(self, own: Connection, scope: Scope) -> None:
-        self._own = own
-        self._scope = scope
-        self._tables: dict[Name, SharedTable | None] = {}
-
-    def add(self, kept: QuarantinedRow) -> QuarantinedRow:
-        name = kept.schema_name, kept.table_name
-        if name not in self._tables:
-            self._tables[name] = describe_tables(self._own, [Wanted(*name)]).get(name)
-        declared = self._scope.find(*name)
-        versions = [kept.old_row, kept.new_row]
-        if kept.key and not any(versions):
-            versions = [fetch_one(self._own, _LAST_VALUES, Jsonb(kept.key), Jsonb(kept.key), *name)]
-        columns = declared.label if declared else ()
-        return replace(kept, label=label.choose(columns, self._tables[name], kept.key, versions))
-
-
-def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
-    """Return one change in English, for REST and exports: ``voucher K7QM-2B created 11:02:13 UTC on gw-a``.
-
-    :param names: gateway names by node id.
-    :param zone: time zone of the reader; the machine's if None.
-    """
-    node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    name = label.row_name(kept.table_name, kept.label, kept.key)
-    when = f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
-    if kept.operation == "truncate":
-        return f"{name}: all rows deleted {when}"
-    if kept.note == FOUND_BY_COMPARISON and kept.operation == "delete":
-        return f"{name} is missing on {node}"
-    if kept.note == FOUND_BY_COMPARISON:
-        return f"{name} exists only on {node}" if kept.operation == "insert" else f"{name} is different on {node}"
-    verb = {"insert": "created", "update": "changed", "delete": "deleted"}[kept.operation]
-    return f"{name} {verb} {when}"
-
-
-def mark(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
+def mark_rows(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of single rows that are in state ``before``, and return their number.
 
     This is for versions before 0.3, which apply row by row.
