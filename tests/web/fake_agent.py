@@ -155,6 +155,7 @@ class FakeAgent(RehearsalVerbs):
                 "firmware": "5.2.03",
                 "version": "0.1.0",
                 "protocol": 1,
+                "agent_up_s": 600.0,
             },
             "peer": self.peer,
             "cluster": {
@@ -414,7 +415,7 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_restore_revision(self.revision - 1)
 
     def verb_confirm_settings(self, revision: int | None = None) -> Json:
-        return {"revision": self.revision, "delivered": self.delivered, "unprobed": []}
+        return {"revision": self.revision, "delivered": self.delivered, "unprobed": 0}
 
     def verb_create(self, settings: Json) -> Json:
         if self.settings is not None:
@@ -902,6 +903,7 @@ def peer_status() -> Json:
         "name": "gateway-b",
         "role": "passive",
         "heard_ms": 62.0,
+        "patience_ms": 500,
         "health": [],
         "maintenance": False,
         "firmware": "5.2.03",

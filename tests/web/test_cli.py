@@ -428,7 +428,7 @@ def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAg
 
 def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1))
-    formed.conflict_of[1] = conflict_of(received="")
+    formed.conflict_of[1] = conflict_of(seen="")
     result = run(app, "database", "reapply", "1")
     assert result.exit_code == 1
     assert "≠ minutes: quarantined 60 | current 90" in result.stderr

@@ -123,7 +123,7 @@ def test_setuid_is_allowed_only_with_the_pppoe_drop_in() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "found"),
+    ("given", "expected"),
     [
         ("firmware:app", "{here}/firmware:app"),
         ("firmware.py", "{here}/firmware.py"),
@@ -139,7 +139,7 @@ def test_the_app_is_found_from_any_directory(
     for name in ("firmware.py", "app.py", "pack/web.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
-    assert machine.app_path(given) == expected.format(host=tmp_path)
+    assert machine.app_path(given) == expected.format(here=tmp_path)
 
 
 @pytest.fixture
@@ -270,7 +270,7 @@ def test_check_titles_match_the_installation_page() -> None:
 
 
 @pytest.mark.parametrize(
-    ("requirement", "good"),
+    ("requirement", "is_supported"),
     [
         ("flask>=3.0", True),
         ("flask <2,>=1", False),
@@ -285,7 +285,7 @@ def test_package_versions_are_checked_against_requirements(requirement: str, is_
 
 
 @pytest.mark.parametrize(
-    ("uids", "status", "found"),
+    ("uids", "status", "keys"),
     [((), 200, []), ((0,), 200, ["web_root"]), ((), 503, ["web_agent"])],
 )
 def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...], status: int, keys: list[str]) -> None:
