@@ -15,13 +15,14 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
+from ..core.health.events import EventJson
 from ..errors import RequestRefused, cause_of
-from ..logs import plain_event
+from ..logs import plain_line
 from ..models import MAX_EVENTS
 from ..sentence import Sentence, keys_in, restored
-from ..values import Json
+from ..values import between, max_length
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -29,13 +30,13 @@ Table = Literal["event", "sample"]
 
 FILE_NAME = "history.sqlite"
 #: Rows kept for each gateway. The samples last 32 days, at one a minute.
-KEPT: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
+MAX_ROWS: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
 #: Gateways whose rows are kept: both members and the last one that was replaced.
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
 #: The latest time that is accepted, s: the year 3000.
-LATEST = 32_503_680_000
+MAX_TIME = 32_503_680_000
 _SCHEMA = """
 BEGIN;
 CREATE TABLE gateway (number INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE);
@@ -48,8 +49,27 @@ PRAGMA user_version = 1;
 COMMIT;
 """
 #: SQLite has no checksums, so a failing disk can change a time unnoticed.
-_SOUND = f"at BETWEEN 0 AND {LATEST}"
+_HAS_VALID_TIME = f"at BETWEEN 0 AND {MAX_TIME}"
 _OF_NODE = "gateway = (SELECT number FROM gateway WHERE node = ?)"
+
+
+RowId = Annotated[int, between(0, 2**62)]
+_Name = Annotated[str, max_length(128)]
+_Line = Annotated[str, max_length(500)]
+
+
+class ArchivedEvent(TypedDict):
+    """An event of either gateway. ``offset_ms`` is how far the other gateway's clock was ahead at the copy."""
+
+    id: RowId
+    at: _Name
+    kind: _Name
+    severity: Annotated[str, max_length(16)]
+    text: _Line
+    evidence: Annotated[list[_Line], max_length(20)]
+    node: _Name
+    user: NotRequired[_Line | None]
+    offset_ms: NotRequired[int]
 
 
 class Sample(NamedTuple):
@@ -69,11 +89,11 @@ class Sample(NamedTuple):
     edge: int
     rtt_ms: float | None = None
     loss_percent: float | None = None
-    lag_bytes: int | None = None
-    kept_bytes: int | None = None
+    lag_bytes: float | None = None
+    kept_bytes: float | None = None
 
 
-class Head(NamedTuple):
+class EventHeader(NamedTuple):
     """An event without its texts."""
 
     at: float
@@ -110,11 +130,13 @@ class Archive:
         self.changes = 0  #: rises with each write that can change the timeline; most samples do not
         self._lock = threading.Lock()
 
-    def add(self, node: str, events: Sequence[tuple[float, Json]] = (), samples: Sequence[Sample] = ()) -> None:
+    def add(
+        self, node: str, events: Sequence[tuple[float, ArchivedEvent | EventJson]] = (), samples: Sequence[Sample] = ()
+    ) -> None:
         """Store a gateway's events, each with its time, and its samples. Drop the oldest rows beyond the limits."""
 
         def write(db: sqlite3.Connection) -> None:
-            number = _number(db, node)
+            number = _get_gateway_number(db, node)
             db.executemany(
                 "INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)",
                 [
@@ -126,88 +148,94 @@ class Archive:
                 f"INSERT OR IGNORE INTO sample VALUES (?{', ?' * len(Sample._fields)})",
                 [(number, *sample) for sample in samples],
             )
-            for table in (table for table, rows in zip(KEPT, (events, samples), strict=True) if rows):
+            for table in (table for table, rows in zip(MAX_ROWS, (events, samples), strict=True) if rows):
                 db.execute(
                     f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
                     "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)",
-                    (number, KEPT[table]),
+                    (number, MAX_ROWS[table]),
                 )
             if events or any(sample.edge for sample in samples):
                 self.changes += 1
 
         if events or samples:
-            self._use(write)
+            self._run_with_recovery(write)
 
     def rewind(self, table: Table, node: str, newest: int) -> None:
         """Drop the rows after an id: the gateway's own file was restored from a backup, and it uses the ids again."""
-        self._rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
+        self._fetch_rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
 
     def recorded_cluster(self) -> RecordedCluster:
-        return next(map(RecordedCluster._make, self._rows("SELECT id, node, after FROM cluster")), RecordedCluster())
+        return next(
+            map(RecordedCluster._make, self._fetch_rows("SELECT id, node, after FROM cluster")), RecordedCluster()
+        )
 
-    def enter(self, cluster: RecordedCluster, drop: bool) -> None:
+    def enter_cluster(self, cluster: RecordedCluster, drop: bool) -> None:
         """Store the present cluster. ``drop``: the file holds another cluster's history."""
 
         def write(db: sqlite3.Connection) -> None:
             if drop:
-                for table in (*KEPT, "gateway", "cluster"):
+                for table in (*MAX_ROWS, "gateway", "cluster"):
                     db.execute(f"DELETE FROM {table}")
             db.execute("INSERT INTO cluster VALUES (?, ?, ?)", cluster)
             self.changes += 1
 
-        self._use(write)
+        self._run_with_recovery(write)
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return id and time of a gateway's last row; zeros if it has none."""
-        return self._use(lambda db: _newest(db, table, node))
+        return self._run_with_recovery(lambda db: _fetch_newest(db, table, node))
 
-    def cursors(self, node: str) -> dict[str, int]:
+    def newest_ids(self, node: str) -> dict[str, int]:
         """Return the id of a gateway's last row, by table."""
-        return self._use(lambda db: {table: _newest(db, table, node)[0] for table in KEPT})
+        return self._run_with_recovery(lambda db: {table: _fetch_newest(db, table, node)[0] for table in MAX_ROWS})
 
-    def revision_state(self) -> list[Head]:
-        """Return all events, by gateway and id."""
+    def headers(self) -> list[EventHeader]:
+        """Return the headers of all events, by gateway and id."""
         query = (
             "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
-            f"WHERE {_SOUND} ORDER BY gateway, id"
+            f"WHERE {_HAS_VALID_TIME} ORDER BY gateway, id"
         )
-        return self._use(lambda db: list(map(Head._make, db.execute(query))))
+        return self._run_with_recovery(lambda db: list(map(EventHeader._make, db.execute(query))))
 
-    def bodies(self, revision_state: Iterable[Head]) -> dict[Head, Json]:
-        """Return events as the verb ``events`` of their gateway shows them."""
+    def bodies(self, headers: Iterable[EventHeader]) -> dict[EventHeader, ArchivedEvent]:
+        """Return events with their texts, as their gateway lists them."""
         query = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?"
-        wanted = list(revision_state)
-        return self._use(
-            lambda db: {head: _event(body) for head in wanted for [body] in db.execute(query, (head.node, head.id))}
+        requested = list(headers)
+        return self._run_with_recovery(
+            lambda db: {
+                header: _parse_event(body)
+                for header in requested
+                for [body] in db.execute(query, (header.node, header.id))
+            }
         )
 
-    def events_after(self, node: str, after: int, most_bytes: int) -> list[Json]:
+    def events_after(self, node: str, after: int, max_bytes: int) -> list[ArchivedEvent]:
         """Return a gateway's events after an id, oldest first, as many as fit."""
 
-        def read(db: sqlite3.Connection) -> list[Json]:
-            found = []
-            left = most_bytes
+        def read(db: sqlite3.Connection) -> list[ArchivedEvent]:
+            events = []
+            bytes_left = max_bytes
             for [body] in db.execute(f"SELECT body FROM event WHERE {_OF_NODE} AND id > ? ORDER BY id", (node, after)):
-                found.append(_event(body))
-                if (left := left - len(body)) <= 0:
+                events.append(_parse_event(body))
+                if (bytes_left := bytes_left - len(body)) <= 0:
                     break
-            return found
+            return events
 
-        return self._use(read)
+        return self._run_with_recovery(read)
 
     def samples_after(self, node: str, after: int, limit: int) -> list[Sample]:
         """Return a gateway's samples after an id, oldest first."""
-        return self._samples("id > ? ORDER BY id LIMIT ?", node, after, limit)
+        return self._fetch_samples("id > ? ORDER BY id LIMIT ?", node, after, limit)
 
     def edges(self, node: str) -> list[Sample]:
         """Return a gateway's samples at which a role may have changed, oldest first."""
-        return self._samples("edge ORDER BY id", node)
+        return self._fetch_samples("edge ORDER BY id", node)
 
-    def aggregated(self, since: float, until: float, step_s: int) -> list[Any]:
+    def aggregate(self, since: float, until: float, step_s: int) -> list[Any]:
         """Return for each step with samples: its number, then the mean and the maximum of each metric."""
         values = ", ".join(f"round(avg({name}), 3), max({name})" for name in METRICS)
-        return self._rows(
+        return self._fetch_rows(
             f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
             "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step",
             since,
@@ -215,14 +243,14 @@ class Archive:
             step_s,
         )
 
-    def _samples(self, condition: str, *values: object) -> list[Sample]:
-        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_SOUND} AND {condition}"
-        return list(map(Sample._make, self._rows(query, *values)))
+    def _fetch_samples(self, condition: str, *values: object) -> list[Sample]:
+        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_HAS_VALID_TIME} AND {condition}"
+        return list(map(Sample._make, self._fetch_rows(query, *values)))
 
-    def _rows(self, query: str, *values: object) -> list[Any]:
-        return self._use(lambda db: db.execute(query, values).fetchall())
+    def _fetch_rows(self, query: str, *values: object) -> list[Any]:
+        return self._run_with_recovery(lambda db: db.execute(query, values).fetchall())
 
-    def _use(self, work: Callable[[sqlite3.Connection], T]) -> T:
+    def _run_with_recovery(self, work: Callable[[sqlite3.Connection], T]) -> T:
         with self._lock:
             try:
                 try:
@@ -253,12 +281,12 @@ class Archive:
                 return work(db)
 
 
-def _newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
-    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_SOUND} ORDER BY id DESC LIMIT 1"
+def _fetch_newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
+    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_HAS_VALID_TIME} ORDER BY id DESC LIMIT 1"
     return db.execute(query, (node,)).fetchone() or (0, 0.0)
 
 
-def _number(db: sqlite3.Connection, node: str) -> int:
+def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
     """Return a gateway's number in the file. A new gateway replaces the one whose last sample is the oldest."""
     numbers: dict[str, int] = dict(
         db.execute("SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC")
@@ -266,14 +294,16 @@ def _number(db: sqlite3.Connection, node: str) -> int:
     if node in numbers:
         return numbers[node]
     for number in list(numbers.values())[MAX_GATEWAYS - 1 :]:
-        for table in KEPT:
+        for table in MAX_ROWS:
             db.execute(f"DELETE FROM {table} WHERE gateway = ?", (number,))
         db.execute("DELETE FROM gateway WHERE number = ?", (number,))
     return db.execute("INSERT INTO gateway (node) VALUES (?)", (node,)).lastrowid or 0
 
 
-def _event(body: str) -> Json:
-    return plain_event(restored(*json.loads(body)))
+def _parse_event(body: str) -> ArchivedEvent:
+    """Versions 0.1 and 0.2 have stored values of database rows in the texts; they are removed."""
+    event: ArchivedEvent = restored(*json.loads(body))
+    return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(line) for line in event["evidence"]]}
 
 
 def _is_damage(error: Exception) -> bool:

@@ -10,9 +10,9 @@ from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from ..decision import reasons
-from ..values import Json
-from .archive import Head
-from .timeline import HANDOVER_S, Point, iso, outage_of
+from .api import GapJson
+from .archive import ArchivedEvent, EventHeader
+from .timeline import MAX_HANDOVER_S, Point, iso, outage_of
 
 #: A shorter time is the outage of a failover, or an error of the clocks, s.
 MIN_DURATION_S = 5.0
@@ -44,13 +44,12 @@ class Gap:
     until: float
     all_off: bool
     confirmed: bool
-    ending: tuple[Head, ...] = ()
+    ending: tuple[EventHeader, ...] = ()
 
     def is_long(self, now: float) -> bool:
         return min(self.until, now) - self.since >= MIN_DURATION_S
 
-    def as_dict(self) -> Json:
-        """Return the gap as the verb ``history`` lists it."""
+    def as_dict(self) -> GapJson:
         return {
             "since": iso(self.since),
             "until": None if self.until == math.inf else iso(self.until),
@@ -60,13 +59,13 @@ class Gap:
         }
 
 
-def find(lanes: Sequence[Lane], events: Sequence[Head]) -> list[Gap]:
+def find_gaps(lanes: Sequence[Lane], events: Sequence[EventHeader]) -> list[Gap]:
     """Return the gaps by the lanes alone, oldest first. ``events`` are in order."""
-    claims = [event for event in events if event.kind in ("active", "announced")]
-    return [replace(gap, ending=_ending(gap, claims)) for gap in _scan(lanes) if gap.is_long(math.inf)]
+    takeovers = [event for event in events if event.kind in ("active", "announced")]
+    return [replace(gap, ending=_find_ending(gap, takeovers)) for gap in _scan(lanes) if gap.is_long(math.inf)]
 
 
-def corrected(gaps: Sequence[Gap], bodies: Mapping[Head, Json]) -> Iterator[Gap]:
+def correct_gaps(gaps: Sequence[Gap], bodies: Mapping[EventHeader, ArchivedEvent]) -> Iterator[Gap]:
     """Yield the gaps without the time in which the virtual IPs answered although no agent recorded it."""
     for gap in gaps:
         if any(reasons.is_due_to(bodies[event]["text"], reasons.RESUMED) for event in gap.ending if event in bodies):
@@ -95,6 +94,6 @@ def _scan(lanes: Sequence[Lane]) -> Iterator[Gap]:
             silent = set()
 
 
-def _ending(gap: Gap, claims: Sequence[Head]) -> tuple[Head, ...]:
-    first = bisect_left(claims, gap.until - HANDOVER_S, key=attrgetter("at"))
-    return tuple(event for event in claims[first : first + 2] if event.at <= gap.until + MIN_DURATION_S)
+def _find_ending(gap: Gap, takeovers: Sequence[EventHeader]) -> tuple[EventHeader, ...]:
+    first = bisect_left(takeovers, gap.until - MAX_HANDOVER_S, key=attrgetter("at"))
+    return tuple(event for event in takeovers[first : first + 2] if event.at <= gap.until + MIN_DURATION_S)

@@ -7,9 +7,9 @@ import platform
 import sqlite3
 import subprocess
 from contextlib import suppress
+from typing import TypedDict
 
 from ..linux.clock import wall_time
-from ..values import Json
 from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"
@@ -19,7 +19,19 @@ LOG_BYTES = 200_000
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
 
-def versions(firmware: str) -> Json:
+class Versions(TypedDict):
+    extension: str
+    protocol: int
+    firmware: str
+    python: str
+    kernel: str
+    machine: str
+    sqlite: str
+    libraries: dict[str, str]
+    clock: str
+
+
+def versions(firmware: str) -> Versions:
     from importlib import metadata  # imported late to save memory
 
     libraries = {}
@@ -51,10 +63,10 @@ def journal() -> list[str]:
         f"--lines={JOURNAL_LINES}",
     ]
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
+        process = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
     except (OSError, subprocess.SubprocessError):
         return []
-    return tail(done.stdout.decode(errors="replace").splitlines())
+    return tail(process.stdout.decode(errors="replace").splitlines())
 
 
 def tail(lines: list[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""The agent's side of the history: one job that records, and the answers to the verbs that read."""
+"""The history in the agent: the jobs that record it, and the requests that read it."""
 
 from __future__ import annotations
 
@@ -7,19 +7,20 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
-from ..errors import ClusterError, PeerUnavailable, RequestRefused
+from ..core.health.status import PeerStatus
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..errors import ClusterError, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..sentence import Sentence
-from ..values import Json
-from . import gaps, timeline
-from .archive import FILE_NAME, KEPT, METRICS, Archive, Head
+from . import api, gaps, timeline
+from .archive import MAX_ROWS, METRICS, Archive, EventHeader
 from .config import SPANS
 from .gaps import Gap, Lane
 from .recorder import SAMPLE_INTERVAL_S, Recorder
@@ -29,75 +30,88 @@ COPY_JOB = "copy history"
 #: Period of copying while rows are left, and while the agent has just started, s.
 CATCH_UP_INTERVAL_S = 5.0
 #: Pages copied in one run of the job.
-PAGES = 10
+PAGES_PER_RUN = 10
 #: A reader makes the job run at once if the copy is older than this, s.
-FRESH_S = 10.0
+MAX_COPY_AGE_S = 10.0
 #: Limits of the events in one incident: their number, and their characters.
-MAX_STORY = 300
-MAX_STORY_SIZE = 120_000
+MAX_INCIDENT_EVENTS = 300
+MAX_INCIDENT_SIZE = 120_000
 #: The latest times without an active gateway that are listed.
 MAX_GAPS = 100
 _NO_RECORD = Record((), (), 0.0)
 
 
-class _Strip(NamedTuple):
-    """The part of an answer to ``history`` that changes only with a new record.
+class _Timeline(NamedTuple):
+    """The part of the history that changes only with a new record.
 
     :param lanes: by a member's id and name.
     """
 
     lanes: dict[tuple[str, str], list[Point]]
     gaps: list[Gap]
-    incidents: Json
+    incidents: api.IncidentList
 
 
 class HistoryManager(Manager):
-    """:param soon: runs a job now."""
+    """:param wake: runs a job now."""
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        archive: Archive,
+        recorder: Recorder,
+        wake: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
-        self._soon = soon
-        self.archive = Archive(Path(cluster.config.state_dir) / FILE_NAME)
-        self._recorder = Recorder(cluster, rpc, self.archive)
+        self._heartbeat = heartbeat
+        self._config = config
+        self.archive = archive
+        self._recorder = recorder
+        self._wake = wake
         self._started_at = boot_time_s()
-        self._asked_at = -math.inf
-        self._more = False
+        self._last_copy_at = -math.inf
+        self._has_backlog = False
         self._problem = ""  # why the other gateway's rows may be missing
-        self._reading = threading.Lock()
-        self._strips: dict[str, tuple[object, _Strip]] = {}
+        self._read_lock = threading.Lock()
+        self._timelines: dict[str, tuple[object, _Timeline]] = {}
 
     def periodic_jobs(self) -> Periodic:
-        return {"sample": (SAMPLE_INTERVAL_S, self._sample), COPY_JOB: (self._copy_period_s, self._copy)}
+        return {
+            "sample": (SAMPLE_INTERVAL_S, self._store_sample),
+            COPY_JOB: (self._copy_interval_s, self._copy_history),
+        }
 
-    def _sample(self) -> str:
-        self._recorder.sample(self._cluster.heartbeat.snapshot())
+    def _store_sample(self) -> str:
+        self._recorder.sample(self._heartbeat.snapshot())
         return "stored"
 
-    def _copy_period_s(self) -> float:
+    def _copy_interval_s(self) -> float:
         starting = self._problem and boot_time_s() - self._started_at < SAMPLE_INTERVAL_S
-        return CATCH_UP_INTERVAL_S if self._more or starting else SAMPLE_INTERVAL_S
+        return CATCH_UP_INTERVAL_S if self._has_backlog or starting else SAMPLE_INTERVAL_S
 
-    def _copy(self, pages: int = PAGES) -> str:
-        self._asked_at = boot_time_s()
-        self._more = False
-        self._more = not self._recorder.copy_own(pages)
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+    def _copy_history(self, pages: int = PAGES_PER_RUN) -> str:
+        self._last_copy_at = boot_time_s()
+        self._has_backlog = False
+        self._has_backlog = not self._recorder.copy_own(pages)
+        peer = self._heartbeat.snapshot()["peer"]
         self._problem = self._copy_peer(peer, pages) if peer else ""
-        return self._problem or ("rows are left" if self._more else "complete")
+        return self._problem or ("rows are left" if self._has_backlog else "complete")
 
-    def _copy_peer(self, peer: Json, pages: int) -> str:
+    def _copy_peer(self, peer: PeerStatus, pages: int) -> str:
         if peer["role"] == "unknown":
-            return _not_heard(peer)
+            return _describe_unreachable(peer)
         try:
-            self._more |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
-        except ClusterError as error:
-            if isinstance(error, PeerUnavailable) or error.message != NOT_UNDERSTOOD:
-                return Sentence(
-                    "The latest events of %(peer)s may be missing. %(why)s", peer=peer["name"], why=error.message
-                )
+            self._has_backlog |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
+        except UnknownRequest:
             return Sentence(
                 "%(peer)s runs an older version and shares no history. Its own events page shows its events.",
                 peer=peer["name"],
+            )
+        except ClusterError as error:
+            return Sentence(
+                "The latest events of %(peer)s may be missing. %(why)s", peer=peer["name"], why=error.message
             )
         return ""
 
@@ -106,160 +120,168 @@ class HistoryManager(Manager):
 
         :param wait: ask the other gateway now if it is heard, instead of leaving that to the job.
         """
-        seen = self._cluster.heartbeat.snapshot()
+        snapshot = self._heartbeat.snapshot()
         with suppress(ClusterError):  # a full disk: the jobs report it, and the stored rows can still be read
-            self._recorder.sample(seen, only_changes=True)
+            self._recorder.sample(snapshot, only_changes=True)
             self._recorder.copy_own(pages=2)
             if wait:
-                self._copy(pages=1)
-        if (peer := seen["peer"]) is None:
+                self._copy_history(pages=1)
+        if (peer := snapshot["peer"]) is None:
             return ""
         if peer["role"] == "unknown":
-            return _not_heard(peer)
-        if boot_time_s() - self._asked_at > FRESH_S:
-            self._soon(COPY_JOB)
+            return _describe_unreachable(peer)
+        if boot_time_s() - self._last_copy_at > MAX_COPY_AGE_S:
+            self._wake(COPY_JOB)
         return self._problem
 
     def gateways(self) -> list[tuple[str, str]]:
         """Return id and name of the members, in the same order on both."""
-        revision_state = self._cluster.revision_state()
-        if revision_state is None:
-            return [(self._cluster.node_id, self._cluster.config.node_name)]
-        return sorted(
-            ((node.node_id, node.name) for node in revision_state.applied.settings.nodes), key=lambda pair: pair[::-1]
-        )
+        settings = self._cluster.settings()
+        if settings is None:
+            return [(self._cluster.node_id, self._config.node_name)]
+        return sorted(((node.node_id, node.name) for node in settings.nodes), key=lambda pair: pair[::-1])
 
-    # Verbs ----------------------------------------------------------------------------------------------
+    # Requests -------------------------------------------------------------------------------------------
 
-    def history(self, span: str, limit: int, before: int | None) -> Json:
-        """Return lanes, marks, incidents and gaps. It never waits for the other gateway."""
+    @handles(api.GetHistory)
+    def get_history(self, request: api.GetHistory) -> api.History:
+        """It never waits for the other gateway."""
+        span = request.span
+        limit = request.limit
+        before = request.before
         problem = self.refresh()
         now = time.time()
         window = SPANS[span].window(now)
-        with self._reading:  # many open pages ask for the same, and one computes it
+        with self._read_lock:  # many open pages ask for the same, and one computes it
             key = self.archive.changes, len(self._recorder.pending), window, self.gateways(), limit, before
-            if span not in self._strips or self._strips[span][0] != key:
-                self._strips[span] = key, self._strip(*window, limit, before or math.inf)
-            strip = self._strips[span][1]
+            if span not in self._timelines or self._timelines[span][0] != key:
+                self._timelines[span] = key, self._build_timeline(*window, limit, before or math.inf)
+            cached = self._timelines[span][1]
         return {
             "span": span,
             "since": iso(window[0]),
             "until": iso(window[1]),
             "lanes": [
-                {"node_id": node, "name": name, "periods": timeline.periods(points, now)}
-                for (node, name), points in strip.lanes.items()
+                {"node_id": node, "name": name, "periods": timeline.to_periods(points, now)}
+                for (node, name), points in cached.lanes.items()
             ],
-            "gaps": [gap.as_dict() for gap in reversed(strip.gaps) if gap.is_long(now)],
-            **strip.incidents,
+            "gaps": [gap.as_dict() for gap in reversed(cached.gaps) if gap.is_long(now)],
+            **cached.incidents,
             "problem": problem,
         }
 
-    def _strip(self, since: float, until: float, limit: int, before: float) -> _Strip:
-        revision_state = self.archive.revision_state()
-        events = timeline.in_order(revision_state)
+    def _build_timeline(self, since: float, until: float, limit: int, before: float) -> _Timeline:
+        headers = self.archive.headers()
+        events = timeline.sort_events(headers)
         members = self.gateways()
-        lanes = self._lanes([node for node, _ in members], revision_state, until)
-        candidates = [gap for gap in gaps.find(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
+        lanes = self._build_lanes([node for node, _ in members], headers, until)
+        candidates = [gap for gap in gaps.find_gaps(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
         bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
-        incidents = [incident for incident in timeline.incidents(events) if since <= incident.lead.at < until]
-        return _Strip(
+        incidents = [incident for incident in timeline.group_incidents(events) if since <= incident.lead.at < until]
+        return _Timeline(
             {(node, name): timeline.visible_part(lanes[node].points, since, until) for node, name in members},
-            list(gaps.corrected(candidates, bodies)),
-            self._list(incidents, until - since, limit, before),
+            list(gaps.correct_gaps(candidates, bodies)),
+            self._list_incidents(incidents, until - since, limit, before),
         )
 
-    def _lanes(self, members: Sequence[str], revision_state: Sequence[Head], until: float) -> dict[str, Lane]:
+    def _build_lanes(self, members: Sequence[str], headers: Sequence[EventHeader], until: float) -> dict[str, Lane]:
         """Return the lanes of the members and of former members, by id."""
-        records = {
-            node: self._record(node, revision_state) for node in {*members, *(head.node for head in revision_state)}
-        }
+        records = {node: self._load_record(node, headers) for node in {*members, *(header.node for header in headers)}}
         lanes = {}
         for node, record in records.items():
             others = (records[member] for member in members if member != node)
             witness = next(others, _NO_RECORD) if node in members else _NO_RECORD
-            lanes[node] = Lane(timeline.lane(record, witness, until), record.until, node in members)
+            lanes[node] = Lane(timeline.build_lane(record, witness, until), record.until, node in members)
         if len(members) == 1:  # a former member may have left no record
-            lanes[""] = Lane(timeline.lane(_NO_RECORD, records[members[0]], until), 0.0, member=False)
+            lanes[""] = Lane(timeline.build_lane(_NO_RECORD, records[members[0]], until), 0.0, member=False)
         return lanes
 
-    def _list(self, incidents: Sequence[Incident], span_s: float, limit: int, before: float) -> Json:
-        marks = timeline.marks(incidents, span_s)
+    def _list_incidents(
+        self, incidents: Sequence[Incident], span_s: float, limit: int, before: float
+    ) -> api.IncidentList:
+        marks = timeline.choose_marks(incidents, span_s)
         earlier = [entry for entry in reversed(incidents) if int(entry.at * 1000) < before]
         last = next((entry for entry in reversed(incidents) if entry.moves), None)
-        shown = [*earlier[:limit], *([last] if last else []), *(entry for entry, _ in marks)]
-        bodies = self.archive.bodies({event for entry in shown for event in entry.telling})
+        listed = [*earlier[:limit], *([last] if last else []), *(entry for entry, _ in marks)]
+        bodies = self.archive.bodies({event for entry in listed for event in entry.summary_events})
         return {
-            "marks": [{**entry.summary(bodies), "more": more} for entry, more in marks],
-            "last_failover": last.summary(bodies) if last else None,
-            "incidents": [entry.summary(bodies) for entry in earlier[:limit]],
+            "marks": [{**entry.summarize(bodies), "more": more} for entry, more in marks],
+            "last_failover": last.summarize(bodies) if last else None,
+            "incidents": [entry.summarize(bodies) for entry in earlier[:limit]],
             "total": len(incidents),
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }
 
-    def _record(self, node: str, revision_state: Sequence[Head]) -> Record:
+    def _load_record(self, node: str, headers: Sequence[EventHeader]) -> Record:
         edges = self.archive.edges(node)
-        events = [event for event in revision_state if event.node == node]
+        events = [event for event in headers if event.node == node]
         if node == self._cluster.node_id:
             return Record([*edges, *list(self._recorder.pending)], events, math.inf)
-        return Record(edges, events, max(self.archive.newest(table, node)[1] for table in KEPT))
+        return Record(edges, events, max(self.archive.newest(table, node)[1] for table in MAX_ROWS))
 
-    def incident(self, link: str) -> Json:
-        """Return the incident to which an event belongs.
+    @handles(api.GetIncident)
+    def get_incident(self, request: api.GetIncident) -> api.IncidentDetails:
+        """Return the incident to which an event belongs. A bare id names an event of this gateway.
 
-        :param link: an event's name; a bare id names one of this gateway; "": the last failover, or incident.
         :raises RequestRefused: there is no such event.
         """
         problem = self.refresh(wait=True)
-        with self._reading:
-            events = timeline.in_order(self.archive.revision_state())
-            found = timeline.incidents(events)
-        link = f"{self._cluster.node_id[:8]}-{link}" if link.isdigit() else link
-        incident = _find(link, events, found)
-        around = timeline.story(incident, events)
-        first = max(0, min(around.index(incident.events[0]) - 20, len(around) - MAX_STORY))
-        story = around[first : first + MAX_STORY]
-        bodies = self.archive.bodies({*story, *incident.telling})
-        shown = []
+        with self._read_lock:
+            events = timeline.sort_events(self.archive.headers())
+            incidents = timeline.group_incidents(events)
+        link = f"{self._cluster.node_id[:8]}-{request.id}" if request.id.isdigit() else request.id
+        incident = _find_incident(link, events, incidents)
+        around = timeline.find_context(incident, events)
+        first = max(0, min(around.index(incident.events[0]) - 20, len(around) - MAX_INCIDENT_EVENTS))
+        context = around[first : first + MAX_INCIDENT_EVENTS]
+        bodies = self.archive.bodies({*context, *incident.summary_events})
+        listed: list[api.IncidentEvent] = []
         size = 0
-        for head in filter(bodies.__contains__, story):
-            body = bodies[head]
+        for header in filter(bodies.__contains__, context):
+            body = bodies[header]
             size += sum(len(ascii(text)) for text in (body["text"], *body["evidence"]))
-            if size <= MAX_STORY_SIZE:
-                shown.append(
+            if size <= MAX_INCIDENT_SIZE:
+                listed.append(
                     {
-                        "offset_ms": 0,
-                        **body,
+                        "id": body["id"],
+                        "at": iso(header.at),
+                        "kind": body["kind"],
+                        "severity": body["severity"],
+                        "text": body["text"],
+                        "evidence": body["evidence"],
+                        "node": body["node"],
                         "user": body.get("user") or "",
-                        "at": iso(head.at),
-                        "node_id": head.node,
-                        "lead": head == incident.lead,
+                        "offset_ms": body.get("offset_ms", 0),
+                        "node_id": header.node,
+                        "lead": header == incident.lead,
                     }
                 )
         return {
-            **incident.summary(bodies),
-            "events": shown,
-            "omitted": len(around) - len(shown),
+            **incident.summarize(bodies),
+            "events": listed,
+            "omitted": len(around) - len(listed),
             "gateways": [name for _, name in self.gateways()],
-            "clock": self._cluster.config.node_name,
-            "previous": next((entry.events[0].link for entry in reversed(found) if entry.at < incident.at), None),
-            "next": next((entry.events[0].link for entry in found if entry.at > incident.at), None),
+            "clock": self._config.node_name,
+            "previous": next((entry.events[0].link for entry in reversed(incidents) if entry.at < incident.at), None),
+            "next": next((entry.events[0].link for entry in incidents if entry.at > incident.at), None),
             "problem": problem,
         }
 
-    def graphs(self, span: str) -> Json:
+    @handles(api.GetGraphs)
+    def get_graphs(self, request: api.GetGraphs) -> api.Graphs:
         """Return mean and maximum of each metric for each step in which either gateway took a sample."""
         self.refresh()
-        chosen = SPANS[span]
-        since, until = chosen.window(time.time())
-        rows = self.archive.aggregated(since, until, chosen.step_s)
+        span = SPANS[request.span]
+        since, until = span.window(time.time())
+        rows = self.archive.aggregate(since, until, span.step_s)
         return {
-            "span": span,
+            "span": request.span,
             "since": iso(since),
             "until": iso(until),
-            "step_s": chosen.step_s,
+            "step_s": span.step_s,
             "series": {
                 name: [
-                    {"at": iso(since + row[0] * chosen.step_s), "mean": row[at], "max": row[at + 1]}
+                    {"at": iso(since + row[0] * span.step_s), "mean": row[at], "max": row[at + 1]}
                     for row in rows
                     if row[at] is not None
                 ]
@@ -268,23 +290,23 @@ class HistoryManager(Manager):
         }
 
 
-def _not_heard(peer: Json) -> str:
+def _describe_unreachable(peer: PeerStatus) -> str:
     return Sentence("%(peer)s is unreachable, so its latest events may be missing.", peer=peer["name"])
 
 
-def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incident:
+def _find_incident(link: str, events: Sequence[EventHeader], incidents: Sequence[Incident]) -> Incident:
     if not link:
-        if not found:
+        if not incidents:
             raise RequestRefused(Sentence("No incident is recorded."), Sentence("Nothing needs to be done."))
-        return next((entry for entry in reversed(found) if entry.moves), found[-1])
+        return next((entry for entry in reversed(incidents) if entry.moves), incidents[-1])
     event = next((event for event in events if event.link == link), None)
     if event is None:
         raise RequestRefused(
             Sentence("This gateway has no record of incident %(link)s.", link=link),
             Sentence(
                 "Check the link, or open it on the other gateway. The last %(count)s events of each gateway are kept.",
-                count=KEPT["event"],
+                count=MAX_ROWS["event"],
             ),
         )
-    around = [entry for entry in found if entry.at <= event.at <= entry.events[-1].at]
+    around = [entry for entry in incidents if entry.at <= event.at <= entry.events[-1].at]
     return max(around, key=lambda entry: event in entry.events, default=Incident([event], []))

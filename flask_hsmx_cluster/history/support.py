@@ -8,31 +8,38 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import TypedDict
 
 from .. import logs
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
+from ..agent.store.store import NodeStore
+from ..core.health.status import Status
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from ..notify.config import without_tokens
+from ..heartbeat.interface import HeartbeatService
 from ..peer.rpc import PeerRPC
 from ..replication.quarantine.masking import masked
 from ..sentence import Sentence
+from ..settings.api import CurrentSettings
+from ..settings.credentials import without_tokens
 from ..settings.model import to_dict
 from ..settings.redaction import redacted, secrets_in
 from ..settings.revisions import Revision
-from ..values import Json, write
+from ..values import write
 from . import machine
-from .config import SUPPORT_PARTS
+from .api import GetSupportPart, SupportPart
 from .manager import HistoryManager
+from .peer_api import GetOwnSupportPart
 from .timeline import iso
 
 #: Log lines kept in memory.
-MEMORY_LINES = 500
+MAX_LOG_LINES = 500
 #: Limits in bytes of JSON: of a page of events, and of any part.
-EVENTS_BYTES = 400_000
-PART_BYTES = 600_000
+MAX_EVENTS_BYTES = 400_000
+MAX_PART_BYTES = 600_000
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
-SHOWN_KEYS = (
+SAFE_KEYS = (
     "state_dir",
     "http_port",
     "heartbeat_port",
@@ -50,7 +57,7 @@ class RecentLog(logging.Handler):
 
     def __init__(self) -> None:
         super().__init__()
-        self.lines: deque[str] = deque(maxlen=MEMORY_LINES)
+        self.lines: deque[str] = deque(maxlen=MAX_LOG_LINES)
         self.addFilter(logs.sanitise)
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -63,79 +70,92 @@ class RecentLog(logging.Handler):
 RECENT = RecentLog()
 
 
-class Support:
-    """Serves the parts of the support file, for this gateway and for the other one.
+class JournalPart(TypedDict):
+    """The unit's journal if the agent may read it, and the agent's own last log lines."""
 
-    :param status: the verb ``status``.
-    :param settings: the verb ``settings``.
-    """
+    systemd: list[str]
+    agent: list[str]
+
+
+class SupportParts:
+    """Serves the parts of the support file, for this gateway and for the other one."""
 
     def __init__(
         self,
         cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
         rpc: PeerRPC,
         history: HistoryManager,
-        status: Callable[[], Json],
-        settings: Callable[[], Json],
+        get_status: Callable[[], Status],
+        get_settings: Callable[[], CurrentSettings],
     ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
         self._history = history
-        self._parts: dict[str, Callable[[], Any]] = {
-            "versions": lambda: machine.versions(self._cluster.config.firmware_version),
-            "status": lambda: masked("status", status()),
-            "settings": lambda: without_tokens(settings()),
-            "configuration": self._configuration,
-            "journal": _journal,
+        self._readers: dict[str, Callable[[], object]] = {
+            "versions": lambda: machine.versions(self._config.firmware_version),
+            "status": lambda: masked("status", get_status()),
+            "settings": lambda: without_tokens(get_settings()),
+            "configuration": self._read_configuration,
+            "journal": _read_journal,
         }
-        self._former: dict[str, set[str]] = {}  # secrets by revision: parsing many aliases for each part is slow
+        self._secrets_by_revision: dict[
+            str, set[str]
+        ] = {}  # secrets by revision: parsing many aliases for each part is slow
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
-        rpc.handle("support", lambda _sender, arguments: self._own(arguments.get("part")))
 
-    def part(self, part: str, peer: bool, after: int) -> Json:
-        """Return ``{"content": ...}`` of this gateway or the other one.
-
-        :param after: for ``events``: the last id of the previous page. They come from the history file.
-        """
-        if part == "events":
-            if not after:
-                self._history.refresh(wait=peer)
-            node = self._rpc.peer().node_id if peer else self._cluster.node_id
-            events = self._history.archive.events_after(node, after, EVENTS_BYTES)
-            return self._redacted(masked("events", {"events": events})["events"])
-        if not peer:
-            return self._own(part)
-        if (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") == "unknown":
+    @handles(GetSupportPart)
+    def get_support_part(self, request: GetSupportPart) -> SupportPart:
+        if request.part == "events":
+            return self._read_events(request.peer, request.after)
+        if not request.peer:
+            return self.get_own_support_part(GetOwnSupportPart(part=request.part))
+        peer = self._heartbeat.snapshot()["peer"]
+        if peer is not None and peer["role"] == "unknown":
             raise PeerUnavailable(
                 Sentence("The other gateway is unreachable."),
                 Sentence("Download the support file again when it is back."),
             )
-        return self._redacted(self._rpc.ask("support", 8.0, part=part).get("content"))
+        return self._redact(self._rpc.send(GetOwnSupportPart(part=request.part))["content"])
 
-    def _own(self, part: object) -> Json:
-        if part not in SUPPORT_PARTS or part not in self._parts:
+    @handles(GetOwnSupportPart)
+    def get_own_support_part(self, request: GetOwnSupportPart) -> SupportPart:
+        if request.part not in self._readers:
             raise RequestRefused(
                 Sentence("The support file has no such part."), Sentence("Install the same version on both gateways.")
             )
-        return self._redacted(self._parts[str(part)]())
+        return self._redact(self._readers[request.part]())
 
-    def _redacted(self, content: Any) -> Json:
-        found = {"content": redacted(content, self._secrets())}
-        if len(json.dumps(found)) > PART_BYTES:
+    def _read_events(self, of_peer: bool, after: int) -> SupportPart:
+        """Return the page of a gateway's events after an id. The history file has those of both gateways."""
+        if not after:
+            self._history.refresh(wait=of_peer)
+        node = self._rpc.peer().node_id if of_peer else self._cluster.node_id
+        events = self._history.archive.events_after(node, after, MAX_EVENTS_BYTES)
+        return self._redact(masked("events", {"events": events})["events"])
+
+    def _redact(self, content: object) -> SupportPart:
+        part: SupportPart = {"content": redacted(content, self._collect_secrets())}
+        if len(json.dumps(part)) > MAX_PART_BYTES:
             raise RequestRefused(
                 Sentence("This part is too large for the support file."),
                 Sentence("Print it with the command of the same name on its gateway."),
             )
-        return found
+        return part
 
-    def _secrets(self) -> set[str]:
+    def _collect_secrets(self) -> set[str]:
         """Return every secret that this agent knows. Old events and log lines may quote those of former revisions."""
-        store = self._cluster.store
-        config = self._cluster.config
+        store = self._store
+        config = self._config
         revision_state = self._cluster.revision_state()
-        found = secrets_in([config.database_url, json.loads(config.services or "{}")])
+        secrets = secrets_in([config.database_url, json.loads(config.services or "{}")])
         for key in (*store.keys(), *store.retired_keys()):
-            found |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
+            secrets |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
         present = (
             (revision_state.applied, revision_state.prepared, revision_state.conflict, revision_state.there)
             if revision_state
@@ -145,21 +165,22 @@ class Support:
         for digest in store.revisions.kept_revisions(revision_state.lineage if revision_state else ()).values():
             with suppress(ClusterError):  # a damaged revision must not prevent the file
                 former[digest] = (
-                    self._former[digest] if digest in self._former else _secrets_of(store.revisions.revision(digest))
+                    self._secrets_by_revision[digest]
+                    if digest in self._secrets_by_revision
+                    else _secrets_of(store.revisions.revision(digest))
                 )
-        self._former = former
-        return found.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
+        self._secrets_by_revision = former
+        return secrets.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
 
-    def _configuration(self) -> Json:
-        config = write(self._cluster.config)
-        hidden = sorted(key for key, value in config.items() if value and key not in SHOWN_KEYS)
-        return {**{key: config[key] for key in SHOWN_KEYS}, "also_set": hidden}
+    def _read_configuration(self) -> dict[str, object]:
+        config = write(self._config)
+        hidden = sorted(key for key, value in config.items() if value and key not in SAFE_KEYS)
+        return {**{key: config[key] for key in SAFE_KEYS}, "also_set": hidden}
 
 
 def _secrets_of(revision: Revision) -> set[str]:
     return secrets_in(to_dict(revision.settings))
 
 
-def _journal() -> Json:
-    """Return the unit's journal if it can be read, and the lines in memory."""
+def _read_journal() -> JournalPart:
     return {"systemd": machine.journal() if logs.to_journal() else [], "agent": machine.tail(list(RECENT.lines))}

@@ -13,28 +13,28 @@ from typing import NamedTuple
 
 from ..decision import reasons
 from ..sentence import Sentence
-from ..values import Json
-from .archive import Head, Sample
+from .api import IncidentSummary, OutageJson, PeriodJson
+from .archive import ArchivedEvent, EventHeader, Sample
 
 #: Notable events belong to one incident if they are at most this far apart, s.
-INCIDENT_GAP_S = 120.0
+MAX_INCIDENT_GAP_S = 120.0
 #: Longest incident, s. A cable that flaps all night makes many.
-LONGEST_INCIDENT_S = 900.0
+MAX_INCIDENT_S = 900.0
 #: An incident also shows the events this long before and after it, s.
-CONTEXT_S = 30.0
+CONTEXT_MARGIN_S = 30.0
 #: The two events of one handover are at most this far apart, s.
-HANDOVER_S = 1.0
+MAX_HANDOVER_S = 1.0
 #: A gateway that has taken over from a dead one records the loss within this time, s.
-LOST_S = 10.0
+MAX_LOSS_DELAY_S = 10.0
 #: A new member raises alarms this close to its joining, s. They are no incident if they end within the second time.
 JOIN_MARGIN_S = 5.0
-CATCH_UP_S = 60.0
+MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
-#: Most marks on a strip, so that each one can be tapped.
+#: Maximum number of marks on the timeline, so that each one can be tapped.
 MAX_MARKS = 16
 #: A lane with more periods than this omits those too short to be seen.
 MAX_PERIODS = 500
-_RANKS = {"info": 0, "warning": 1, "critical": 2}
+_SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
 #: What an event says about the role of its own gateway, and about the role of the other one.
 _OWN_ROLE = {"active": "active", "passive": "passive"}
 _PEER_ROLE = {
@@ -48,12 +48,15 @@ _PEER_ROLE = {
 #: The states of a lane by role. Any other role is ``unknown``: there is no record, or no cluster.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
 #: Where an event without its values states an outage, best first. Version 0.1.0 states only the time to its decision.
-_OUTAGES = (("announced", re.compile(r"(\d{1,12}) ms")), ("active", re.compile(r"on all paths for (\d{1,12}) ms")))
+_OUTAGE_PATTERNS = (
+    ("announced", re.compile(r"(\d{1,12}) ms")),
+    ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
+)
 #: How long after each of its events a rehearsal may still move the role, s. A stopped one still fails back.
 _REHEARSAL_TAIL_S = {
-    "rehearsal_begun": LONGEST_INCIDENT_S,
+    "rehearsal_begun": MAX_INCIDENT_S,
     "rehearsal_stopped": 60.0,
-    "rehearsal_failed": HANDOVER_S,
+    "rehearsal_failed": MAX_HANDOVER_S,
     "rehearsal_passed": 0.0,
 }
 _AT = attrgetter("at")
@@ -72,13 +75,13 @@ class Record(NamedTuple):
     """All that one gateway has recorded, oldest first, and the time of its last record."""
 
     edges: Sequence[Sample]
-    events: Sequence[Head]
+    events: Sequence[EventHeader]
     until: float
 
 
-def lane(own: Record, other: Record, until: float) -> list[Point]:
+def build_lane(own: Record, other: Record, until: float) -> list[Point]:
     """Return a gateway's changes of state. Where it has no record itself, the other gateway's view counts."""
-    sources = _points(own, "role", _OWN_ROLE), _points(other, "peer_role", _PEER_ROLE)
+    sources = _recorded_points(own, "role", _OWN_ROLE), _recorded_points(other, "peer_role", _PEER_ROLE)
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
     )
@@ -98,14 +101,14 @@ def visible_part(points: Sequence[Point], since: float, until: float) -> list[Po
     first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
     step_s = (until - since) / MAX_PERIODS
     crowded = len(points) - first > MAX_PERIODS
-    kept = [(since, points[first][1])]
+    visible = [(since, points[first][1])]
     for at, state in points[first + 1 :]:
-        _append(kept, since + (at - since) // step_s * step_s if crowded else at, state)
-    return kept
+        _append(visible, since + (at - since) // step_s * step_s if crowded else at, state)
+    return visible
 
 
-def periods(points: Sequence[Point], now: float) -> list[Json]:
-    """Return a lane as the verb ``history`` lists it. The last period ends now."""
+def to_periods(points: Sequence[Point], now: float) -> list[PeriodJson]:
+    """Return a lane as periods. The last period ends now."""
     past = [point for point in points if point[0] <= now]
     return [
         {"since": iso(at), "until": iso(end), "state": state} for (at, state), (end, _) in pairwise([*past, (now, "")])
@@ -119,7 +122,7 @@ def _append(points: list[Point], at: float, state: str) -> None:
         points.append((at, state))
 
 
-def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
+def _recorded_points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
     """Return the changes of state that one gateway has recorded; ``gap`` where its agent did not run."""
     if not record.edges:
         return []
@@ -128,20 +131,23 @@ def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Poi
         if sample.off_since is not None:
             sampled.append((min(sample.off_since, sample.at), "gap"))
         sampled.append((sample.at, _STATES.get(getattr(sample, column), "unknown")))
-    sampled = _forward(sampled)
-    exact = _forward(
-        (event.at, _next_state(sampled, event.at) if _is_blind(event, column) else by_kind[event.kind])
+    sampled = _drop_overwritten(sampled)
+    exact = _drop_overwritten(
+        (event.at, _next_state(sampled, event.at) if _is_unilateral_release(event, column) else by_kind[event.kind])
         for event in record.events
         if event.kind in by_kind
     )
     for index, ((at, state), (then, later)) in enumerate(pairwise(exact)):
-        if (state, later) == ("passive", "off") and then - at < LOST_S:  # this gateway took over from a dead one
+        if (state, later) == (
+            "passive",
+            "off",
+        ) and then - at < MAX_LOSS_DELAY_S:  # this gateway took over from a dead one
             exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
 
 
-def _is_blind(event: Head, column: str) -> bool:
+def _is_unilateral_release(event: EventHeader, column: str) -> bool:
     """Return whether a gateway gave the role up without a handover, which says nothing about the other one."""
     return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
 
@@ -151,18 +157,18 @@ def _next_state(sampled: Sequence[Point], at: float) -> str:
     return sampled[index][1] if index < len(sampled) else "unknown"
 
 
-def _is_handover(event: Head) -> bool:
+def _is_handover(event: EventHeader) -> bool:
     return event.kind == "passive" and event.severity == "info"
 
 
-def _forward(points: Iterable[Point]) -> list[Point]:
+def _drop_overwritten(points: Iterable[Point]) -> list[Point]:
     """Return points whose times rise. If the clock was set back, the later record of a time counts."""
-    found: list[Point] = []
+    rising: list[Point] = []
     for point in points:
-        while found and found[-1][0] > point[0]:
-            found.pop()
-        found.append(point)
-    return found
+        while rising and rising[-1][0] > point[0]:
+            rising.pop()
+        rising.append(point)
+    return rising
 
 
 # Incidents ------------------------------------------------------------------------------------------------
@@ -176,8 +182,8 @@ class Incident:
     :param during_rehearsal: the failover happened while a rehearsal ran. A fault may have caused it nevertheless.
     """
 
-    events: list[Head]
-    moves: list[Head]
+    events: list[EventHeader]
+    moves: list[EventHeader]
     during_rehearsal: bool = False
 
     @property
@@ -189,21 +195,21 @@ class Incident:
         return max(self.events, key=_rank).severity
 
     @property
-    def lead(self) -> Head:
+    def lead(self) -> EventHeader:
         """The event that names the incident: its takeover, else its first most severe event."""
         return next((event for event in self.moves if event.kind == "active"), None) or max(
             self.moves or self.events, key=_rank
         )
 
     @property
-    def telling(self) -> list[Head]:
-        """The events whose texts :meth:`summary` needs."""
+    def summary_events(self) -> list[EventHeader]:
+        """The events whose texts :meth:`summarize` needs."""
         return [self.lead, *self.moves]
 
-    def summary(self, bodies: Mapping[Head, Json]) -> Json:
-        """Return the incident as the verb ``history`` lists it."""
-        lead = bodies.get(self.lead, {})
-        text = lead.get("text", "")
+    def summarize(self, bodies: Mapping[EventHeader, ArchivedEvent]) -> IncidentSummary:
+        lead = bodies.get(self.lead)
+        text = lead["text"] if lead else ""
+        users = (bodies[event].get("user") for event in self.moves if event in bodies)
         return {
             "id": self.events[0].link,
             "at": iso(self.lead.at),
@@ -211,63 +217,66 @@ class Incident:
             "takeovers": sum(event.kind == "active" for event in self.moves),
             "severity": self.severity,
             "kind": self.lead.kind,
-            "node": lead.get("node", ""),
+            "node": lead["node"] if lead else "",
             "text": text,
             "outage": outage_of(self.moves, bodies),
             "rehearsal": self.during_rehearsal and reasons.is_due_to(text, reasons.REQUESTED),
-            "user": next(filter(None, (bodies.get(event, {}).get("user") for event in self.moves)), ""),
+            "user": next(filter(None, users), ""),
         }
 
 
-def outage_of(moves: Sequence[Head], bodies: Mapping[Head, Json]) -> Json | None:
+def outage_of(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
     """Return the outage that the events of a failover state; None if it was not measured."""
-    for kind, pattern in _OUTAGES:
+    for kind, pattern in _OUTAGE_PATTERNS:
         for event in moves:
-            if event.kind == kind and event in bodies and (ms := _milliseconds(bodies[event]["text"], pattern)):
-                until = "announcement" if kind == "announced" else "decision"
-                return {"ms": int(ms), "until": until, "node": bodies[event]["node"]}
+            if event.kind == kind and event in bodies and (ms := _extract_milliseconds(bodies[event]["text"], pattern)):
+                return {
+                    "ms": int(ms),
+                    "until": "announcement" if kind == "announced" else "decision",
+                    "node": bodies[event]["node"],
+                }
     return None
 
 
-def _milliseconds(text: str, pattern: re.Pattern[str]) -> str:
+def _extract_milliseconds(text: str, pattern: re.Pattern[str]) -> str:
     if isinstance(text, Sentence) and re.fullmatch("[0-9]{1,12}", ms := text.values.get("ms", "")):
         return ms
     return match[1] if (match := pattern.search(text)) else ""
 
 
-def _rank(event: Head) -> int:
-    return _RANKS.get(event.severity, 0)
+def _rank(event: EventHeader) -> int:
+    return _SEVERITY_RANKS.get(event.severity, 0)
 
 
-def in_order(revision_state: Iterable[Head]) -> list[Head]:
+def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
     """Return both gateways' events by time.
 
     In a handover one gateway releases the role before the other one takes it. The two events are milliseconds apart,
     which is less than the clocks can be compared, so their known order overrides their times.
     """
-    found = sorted(revision_state)
-    for index, event in enumerate(found):
+    events = sorted(headers)
+    for index, event in enumerate(events):
         if _is_handover(event):
-            start = bisect_left(found, event.at - HANDOVER_S, hi=index, key=_AT)
-            roles = [at for at in range(max(start, index - 20), index) if found[at].kind in _OWN_ROLE]
-            own = any(found[at].node == event.node for at in roles)
-            if roles and not own and found[roles[-1]].kind == "active":
-                found[roles[-1] : index + 1] = [event._replace(at=found[roles[-1]].at), *found[roles[-1] : index]]
-    return found
+            start = bisect_left(events, event.at - MAX_HANDOVER_S, hi=index, key=_AT)
+            roles = [at for at in range(max(start, index - 20), index) if events[at].kind in _OWN_ROLE]
+            own = any(events[at].node == event.node for at in roles)
+            if roles and not own and events[roles[-1]].kind == "active":
+                events[roles[-1] : index + 1] = [event._replace(at=events[roles[-1]].at), *events[roles[-1] : index]]
+    return events
 
 
-def incidents(events: Sequence[Head]) -> list[Incident]:
+def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
     """Return the incidents in events that are in order, oldest first."""
     grouped: list[Incident] = []
-    moves = _moves(events)
-    expected = _alarms_of_joining(events)
+    moves = _find_failover_events(events)
+    expected = _find_join_alarms(events)
     closed = True
     for event in events:
         closed |= event.kind == "rehearsal_begun"  # no earlier alarm has led to its failover
         moved = event in moves
         if not moved and (event.severity == "info" or event in expected):
             continue
-        if closed or _is_over(grouped[-1], event):
+        if closed or _has_ended_before(grouped[-1], event):
             grouped.append(Incident([], []))
             closed = False
         elif _has_another_cause(grouped[-1], event, moved):
@@ -279,32 +288,32 @@ def incidents(events: Sequence[Head]) -> list[Incident]:
     return grouped
 
 
-def _moves(events: Sequence[Head]) -> set[Head]:
+def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
     """Return the events of failovers. Creating the cluster and restarting an agent also record ``active``."""
-    found = set()
-    latest = dict[str, Head]()
-    holder = None  # the gateway that was active last; "": it has given the role up
+    moves = set()
+    latest = dict[str, EventHeader]()
+    last_active = None  # the gateway that was active last; "": it has given the role up
     for event in events:
         if event.kind == "active":
-            if holder not in (None, event.node):
-                found.add(event)
-            holder = event.node
+            if last_active not in (None, event.node):
+                moves.add(event)
+            last_active = event.node
             latest[event.node] = event
         elif event.kind == "passive":
-            found.add(event)
-            holder = "" if holder in (None, event.node) else holder
+            moves.add(event)
+            last_active = "" if last_active in (None, event.node) else last_active
         elif event.kind == "announced":  # proves a takeover even if the other gateway's events are missing
-            found |= {event, latest.pop(event.node, event)}
-    return found
+            moves |= {event, latest.pop(event.node, event)}
+    return moves
 
 
-def _alarms_of_joining(events: Sequence[Head]) -> set[Head]:
+def _find_join_alarms(events: Sequence[EventHeader]) -> set[EventHeader]:
     """Return the alarms that only said that a new member had not caught up yet."""
     expected = set()
     for joined in (event for event in events if event.kind == "joined"):
         first = bisect_left(events, joined.at - JOIN_MARGIN_S, key=_AT)
-        last = bisect_right(events, joined.at + CATCH_UP_S, key=_AT)
-        raised: dict[tuple[str, str], Head] = {}
+        last = bisect_right(events, joined.at + MAX_CATCH_UP_S, key=_AT)
+        raised: dict[tuple[str, str], EventHeader] = {}
         for event in events[first:last]:
             key = event.node, event.kind
             if event.severity == "info" and key in raised:
@@ -314,34 +323,34 @@ def _alarms_of_joining(events: Sequence[Head]) -> set[Head]:
     return expected
 
 
-def _is_over(incident: Incident, event: Head) -> bool:
+def _has_ended_before(incident: Incident, event: EventHeader) -> bool:
     pause_s = event.at - incident.events[-1].at
-    return pause_s > INCIDENT_GAP_S or (event.at - incident.at > LONGEST_INCIDENT_S and pause_s > HANDOVER_S)
+    return pause_s > MAX_INCIDENT_GAP_S or (event.at - incident.at > MAX_INCIDENT_S and pause_s > MAX_HANDOVER_S)
 
 
-def _has_another_cause(incident: Incident, event: Head, moved: bool) -> bool:
+def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> bool:
     """Return whether an event is no part of an incident's failover, whose reason would hide it."""
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
     if not moved and any(map(_is_handover, incident.moves)):
         # Both gateways were alive at a handover, and its effects show at once.
-        return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_S
+        return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_MARGIN_S
     if event.kind == "announced":
         return any(move.kind == "announced" for move in incident.moves)
     # A failover changes each gateway's role once, and makes one of them active.
     return moved and any(move.node == event.node or move.kind == event.kind for move in incident.moves)
 
 
-def _split_off_precursors(incident: Incident, event: Head) -> list[Head]:
+def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventHeader]:
     """Remove and return the last events of an incident that lead up to a later event, such as the alarm of a cable."""
-    boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_S)
+    boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_MARGIN_S)
     index = bisect_right(incident.events, boundary, key=_AT)
     precursors = incident.events[index:]
     del incident.events[index:]
     return precursors
 
 
-def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[Head]) -> None:
+def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
     """Mark the failovers of each rehearsal: the first away from its conductor, and the second back."""
     failovers = [incident for incident in grouped if incident.moves]
     steps = [event for event in events if event.kind in _REHEARSAL_TAIL_S]
@@ -354,10 +363,10 @@ def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[Head]) -> Non
             incident.during_rehearsal |= incident.moves[0].at <= until
 
 
-def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
+def choose_marks(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
     """Return the incidents that get a mark, each with the number of lesser ones that are too close for their own."""
     chosen: dict[float, tuple[Incident, int]] = {}
-    for incident in sorted(found, key=_importance, reverse=True):
+    for incident in sorted(incidents, key=_importance, reverse=True):
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
         if near is None:
             chosen[incident.at] = incident, 0
@@ -367,10 +376,10 @@ def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]
 
 
 def _importance(incident: Incident) -> tuple[bool, int, bool, float]:
-    return bool(incident.moves), _RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
+    return bool(incident.moves), _SEVERITY_RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
 
 
-def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
+def find_context(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:
     """Return the events around an incident, and around the end of each of its alarms, which may be hours later."""
     windows = [(incident.at, incident.events[-1].at)]
     raised = {(event.node, event.kind): event.id for event in incident.events if event.kind.startswith("alarm_")}
@@ -381,11 +390,12 @@ def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
             del raised[event.node, event.kind]
             if event.severity == "info":  # else a restarted agent has raised it again, and no end is recorded
                 windows.append((event.at, event.at))
-    shown = {
+    indexes = {
         index
         for since, until in windows
         for index in range(
-            bisect_left(events, since - CONTEXT_S, key=_AT), bisect_right(events, until + CONTEXT_S, key=_AT)
+            bisect_left(events, since - CONTEXT_MARGIN_S, key=_AT),
+            bisect_right(events, until + CONTEXT_MARGIN_S, key=_AT),
         )
     }
-    return [events[index] for index in sorted(shown)]
+    return [events[index] for index in sorted(indexes)]

@@ -91,7 +91,7 @@ class WindowStatus(TypedDict):
 
 
 class Plan(TypedDict):
-    """What a rehearsal would do now: fail over from ``first`` to ``second``, and compare the data if it is ``shared``."""
+    """A rehearsal would now fail over from ``first`` to ``second``, and compare the data if it is ``shared``."""
 
     first: str
     second: str

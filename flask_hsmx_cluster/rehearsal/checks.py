@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Literal
+from typing import Literal
 
+from ..core.health.status import Status
 from ..errors import Finding
 from ..heartbeat.worker_clients import ACTIVE
+from ..pppoe import api as pppoe_api
+from ..renewal import api as renewal_api
 from ..sentence import Sentence, joined
-from ..values import Json
-from .sheet import MAX_TEXT, ServiceResult
+from ..services import api as services_api
+from .sheet import MAX_TEXT, ServiceKind, ServiceResult
 
 _STATES: dict[str, Literal["good", "bad", "pending"]] = {
     "runs": "good",
@@ -21,7 +24,7 @@ _STATES: dict[str, Literal["good", "bad", "pending"]] = {
 }
 
 
-def obstacles(status: Json) -> Iterator[Finding]:
+def find_obstacles(status: Status) -> Iterator[Finding]:
     """Yield what forbids a rehearsal now."""
     cluster = status["cluster"]
     peer = status["peer"]
@@ -41,7 +44,7 @@ def obstacles(status: Json) -> Iterator[Finding]:
             Sentence("A failover would not work now. %(why)s", why=why),
             Sentence("The status page shows what to do."),
         )
-    if status["renewal"]["kind"]:
+    if renewal_api.STATUS.of(status)["kind"]:
         yield Finding(
             "renewal",
             Sentence("A certificate renewal or an upgrade is under way."),
@@ -61,30 +64,36 @@ def obstacles(status: Json) -> Iterator[Finding]:
         )
 
 
-def services(status: Json) -> list[ServiceResult]:
+def list_services(status: Status) -> list[ServiceResult]:
     """Return everything that follows the role on a gateway that has just become active, faults first."""
-    report = status["services"] or {}
-    found = []
-    settled = report.get("stage", "") in ("", ACTIVE)  # until then, the rows are those of the passive role
+    services = services_api.STATUS.of(status)
+    stage = services["stage"] if services else ""
+    settled = stage in ("", ACTIVE)  # until then, the rows are those of the passive role
+    results = []
+    for kind, name, state, problem in _list_rows(status):
+        verdict = _STATES.get(state, "pending") if settled else "pending"
+        problem = "" if verdict == "good" else problem[:MAX_TEXT]
+        results.append(ServiceResult(status["node"]["name"], kind, name, verdict, problem))
+    return sorted(results, key=lambda result: ("bad", "pending", "good").index(result.state))
 
-    def add(kind: Any, name: str, state: str, problem: str) -> None:
-        judged = _STATES.get(state, "pending") if settled else "pending"
-        problem = "" if judged == "good" else problem[:MAX_TEXT]
-        found.append(ServiceResult(status["node"]["name"], kind, name, judged, problem))
 
-    if report.get("problem"):
-        add("service", "hsmx-cluster", "failed", report["problem"])
-    for row in report.get("services", ()):
-        add("service", row["name"], row["state"], row["problem"])
-    for row in report.get("guest_checks", ()):
-        if row["address"]:
-            add("guest_check", row["name"], row["served"]["state"] if row["active"] else "", row["served"]["problem"])
-    for row in report.get("checks", ()):
-        add("check", row["name"], row["state"], row["problem"])
-    for row in report.get("hooks", ()):
-        if row["step"].endswith("_active"):
-            add("hook", row["name"], row["state"], row["problem"])
-    for row in status["pppoe"]:
-        if row["state"] != "off":
-            add("pppoe", row["name"], row["state"], row["fault"])
-    return sorted(found, key=lambda service: ("bad", "pending", "good").index(service.state))
+def _list_rows(status: Status) -> Iterator[tuple[ServiceKind, str, str, str]]:
+    """Yield kind, name, state and problem of each service, check, hook and PPPoE connection."""
+    if services := services_api.STATUS.of(status):
+        if services["problem"]:
+            yield "service", "hsmx-cluster", "failed", services["problem"]
+        for service in services["services"]:
+            yield "service", service["name"], service["state"], service["problem"]
+        for guest_check in services.get("guest_checks", ()):
+            if guest_check["address"]:
+                served = guest_check["served"]
+                state = served["state"] if guest_check["active"] else ""
+                yield "guest_check", guest_check["name"], state, served["problem"]
+        for check in services["checks"]:
+            yield "check", check["name"], check["state"], check["problem"]
+        for hook in services["hooks"]:
+            if hook["step"].endswith("_active"):
+                yield "hook", hook["name"], hook["state"], hook["problem"]
+    for connection in pppoe_api.STATUS.of(status):
+        if connection["state"] != "off":
+            yield "pppoe", connection["name"], connection["state"], connection["fault"]

@@ -10,8 +10,8 @@ import json
 import logging
 import math
 import threading
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
@@ -19,7 +19,7 @@ from ..errors import RequestRefused, cause_of
 from ..linux import file_io
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, keys_in, restored
-from ..values import Count, Json, Text, between, max_length, read, write
+from ..values import Count, Text, between, max_length, read, write
 from .sheet import Sheet, Time
 from .window import Window
 
@@ -68,9 +68,9 @@ class Book:
         last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
         return last if last and last.result == "failed" and last.number > self.dismissed else None
 
-    def as_json(self) -> Json:
-        data = write(self)
-        return {**data, "sentences": keys_in(data)}
+    def with_sentence_keys(self) -> Book:
+        """Return the book as it is written and sent, so that its texts stay translatable."""
+        return _BookWithSentenceKeys(**vars(self) | {"sentences": keys_in(write(self))})
 
     @classmethod
     def from_json(cls, data: object) -> Book:
@@ -79,6 +79,11 @@ class Book:
         :raises ValueError: the data is malformed.
         """
         return read(cls, restored(data, data.get("sentences")) if isinstance(data, dict) else data)
+
+
+@dataclass(frozen=True)
+class _BookWithSentenceKeys(Book):
+    sentences: Mapping[str, object] = field(default_factory=dict)
 
 
 class Logbook:
@@ -110,24 +115,24 @@ class Logbook:
         """Return whether this agent knew of a running rehearsal between two boot times."""
         return any(began <= until and since <= ended for began, ended in self._runs)
 
-    def add(self, news: Book, durable: bool = False) -> None:
-        """Merge news into the book.
+    def add(self, changes: Book, durable: bool = False) -> None:
+        """Merge changes into the book.
 
-        :param durable: refuse the news if the disk does. Otherwise it is kept in memory.
+        :param durable: raise if the changes cannot be written. Otherwise they are kept in memory.
         :raises RequestRefused: it cannot be written.
         """
         with self._lock:
             before = self.book
-            book = before.merged(news)
+            book = before.merged(changes)
             if book == before or not book.cluster_id:  # a rehearsal may end after its gateway has left
                 return
             try:
-                file_io.write(self._path, json.dumps(book.as_json()))
+                file_io.write(self._path, json.dumps(write(book.with_sentence_keys())))
             except OSError as error:
-                refused = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
+                problem = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
                 if durable:
-                    raise RequestRefused(refused, Sentence("Check this gateway's disk.")) from error
-                log.warning("%s", refused)
+                    raise RequestRefused(problem, Sentence("Check this gateway's disk.")) from error
+                log.warning("%s", problem)
             self._book = book
             if book.running() and not before.running():
                 self._runs = (*self._runs[-MAX_SHEETS:], (boot_time_s(), math.inf))

@@ -1,6 +1,6 @@
 """Joins two gateways' records of one address into the outage that a guest sees.
 
-Only the passive gateway can ask the virtual IP through the guests' network. So one gateway's record ends with the last
+Only the passive gateway can probe the virtual IP through the guests' network. So one gateway's record ends with the last
 answer before a failover, and the other gateway's begins with the first answer after it. Each is in its own boot time.
 """
 
@@ -17,7 +17,7 @@ from .sheet import Method, Outage
 #: Spans of one record. Beyond that, the two with the shortest gap become one.
 MAX_SPANS = 32
 #: An address that has not answered for this long counts as silent, s.
-SILENT_S = 0.25
+SILENCE_TIMEOUT_S = 0.25
 Seconds = Annotated[float, between(-1e10, 1e10)]
 Duration = Annotated[float, between(0, 1e5)]
 
@@ -36,7 +36,7 @@ class AnsweredSpan:
 class ProbeRecord:
     """What one gateway saw of one address.
 
-    :param method: None if this gateway cannot ask it.
+    :param method: None if this gateway cannot probe it.
     :param until: the time of its last turn.
     """
 
@@ -49,7 +49,7 @@ class ProbeRecord:
     until: Seconds = 0.0
 
     def answers(self) -> bool:
-        return bool(self.spans) and (self.unanswered <= 1 or self.until - self.spans[-1].end < SILENT_S)
+        return bool(self.spans) and (self.unanswered <= 1 or self.until - self.spans[-1].end < SILENCE_TIMEOUT_S)
 
     def steady_s(self) -> float:
         """Return how long the address has answered without a gap; 0 if it is silent now."""
@@ -63,7 +63,7 @@ class ProbeRecorder:
         self.record = record  # replaced as a whole, so other threads may read it
         self._turns: deque[float] = deque(maxlen=2)
 
-    def turn(self, now: float, asked: bool) -> None:
+    def note_turn(self, now: float, asked: bool) -> None:
         """Note that a request was due, and whether it was sent."""
         record = self.record
         spans = self.record.spans
@@ -74,7 +74,7 @@ class ProbeRecorder:
             record, spans=spans, until=now, asked=record.asked + asked, unanswered=record.unanswered + asked
         )
 
-    def answer(self, now: float) -> None:
+    def note_answer(self, now: float) -> None:
         spans = list(self.record.spans)
         if spans and self.record.unanswered <= 1:
             spans[-1] = replace(spans[-1], end=now, late_s=0.0)
@@ -108,7 +108,7 @@ class Offset:
         return abs(self.high - self.low) / 2  # drift can make the bounds cross
 
 
-def outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: float) -> Outage:
+def compute_outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: float) -> Outage:
     """Return the longest gap from the last answer before a failover on.
 
     :param ahead_s: how far the clock of ``after`` is ahead of that of ``before``, give or take ``error_s``.
@@ -122,8 +122,8 @@ def outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: flo
         spans.append(AnsweredSpan(after.until, after.until))
     gap_s, resolution_s = max((then.begin - first.end, first.late_s + then.early_s) for first, then in pairwise(spans))
     method: Method = "ping" if before.method == after.method == "ping" else "neighbour"
-    return Outage(before.address, before.port, method, _ms(gap_s), _ms(resolution_s), ended)
+    return Outage(before.address, before.port, method, _to_ms(gap_s), _to_ms(resolution_s), ended)
 
 
-def _ms(seconds: float) -> float:
+def _to_ms(seconds: float) -> float:
     return round(min(max(0.0, seconds), 1e5) * 1000, 1)

@@ -1,6 +1,6 @@
-"""Asks the virtual IPs through the guests' network during one failover, on a thread of its own.
+"""Probes the virtual IPs through the guests' network during one failover, on a thread of its own.
 
-It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to ask
+It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to probe
 when it hears the other gateway's announcement. Both gateways also send each other their clocks in Ethernet frames,
 which take a hundredth of the time of a request through the web app.
 """
@@ -32,7 +32,7 @@ PING_INTERVAL_S = 0.002
 NEIGHBOUR_INTERVAL_S = 0.1
 CLOCK_INTERVAL_S = 0.02
 #: A prober ends automatically after this time, s: the gateway that started it may have died.
-MAX_S = 60.0
+MAX_DURATION_S = 60.0
 _ETH_ALL = 0x0003
 _ETH_IPV4 = 0x0800
 _ETH_ARP = 0x0806
@@ -50,14 +50,14 @@ _PACKETS_PER_TURN = 64
 
 @dataclass(frozen=True)
 class ProbeTarget:
-    """An address, and how this gateway asks it. ``request`` is None if it cannot."""
+    """An address, and how this gateway probes it. ``request`` is None if it cannot."""
 
     record: ProbeRecord
     request: EchoRequest | None = None
     peer_mac: bytes = b""
 
 
-def targets(
+def find_targets(
     settings: Settings, ports: Sequence[Port], peer_macs: Mapping[str, str], unpinged: Collection[str]
 ) -> list[ProbeTarget]:
     """Return the addresses to measure, in the same order on both gateways: virtual IPs, then guests' networks.
@@ -66,33 +66,37 @@ def targets(
     """
     shared = shared_of(settings)
     by_name = {port.name: port for port in ports}
-    found = []
-    not_own = {planned.address.ip for planned in shared}
-    wanted = {entry.address.ip: entry for entry in shared if not entry.alias and not entry.address.is_link_local}
-    for ip, planned in list(wanted.items())[:MAX_ADDRESSES]:
+    targets = []
+    shared_ips = {planned.address.ip for planned in shared}
+    measured = {entry.address.ip: entry for entry in shared if not entry.alias and not entry.address.is_link_local}
+    for ip, planned in list(measured.items())[:MAX_ADDRESSES]:
         port = by_name.get(planned.port)
         peer_mac = peer_macs.get(planned.port)
-        own = [held.interface.ip for held in port.addresses if held.interface.ip not in not_own] if port else []
-        near = [address for address in own if address in planned.address.network]
-        near += [address for address in own if address.version == ip.version == 6 and address.is_link_local]
-        if port is None or peer_mac is None or (ip.version == 6 and not near):
-            found.append(ProbeTarget(ProbeRecord(str(ip), planned.port)))
+        own = (
+            [assigned.interface.ip for assigned in port.addresses if assigned.interface.ip not in shared_ips]
+            if port
+            else []
+        )
+        sources = [address for address in own if address in planned.address.network]
+        sources += [address for address in own if address.version == ip.version == 6 and address.is_link_local]
+        if port is None or peer_mac is None or (ip.version == 6 and not sources):
+            targets.append(ProbeTarget(ProbeRecord(str(ip), planned.port)))
             continue
-        pings = bool(near) and str(ip) not in unpinged
+        pings = bool(sources) and str(ip) not in unpinged
         mac = virtual_mac_of(settings, port.name) if planned.virtual_mac else peer_mac
-        source = near[0].packed if near else bytes(4)  # an ARP probe needs no own address
-        request = EchoRequest(port.name, source, _packed(port.mac), ip.packed, _packed(mac))
+        source = sources[0].packed if sources else bytes(4)  # an ARP probe needs no own address
+        request = EchoRequest(port.name, source, _pack_mac(port.mac), ip.packed, _pack_mac(mac))
         record = ProbeRecord(str(ip), port.name, "ping" if pings else "neighbour")
-        found.append(ProbeTarget(record, request, _packed(peer_mac)))
-    return found
+        targets.append(ProbeTarget(record, request, _pack_mac(peer_mac)))
+    return targets
 
 
-def _packed(mac: str) -> bytes:
+def _pack_mac(mac: str) -> bytes:
     return bytes.fromhex(mac.replace(":", ""))
 
 
-class _Asker:
-    """Asks one address while the other gateway holds it."""
+class _AddressProbe:
+    """Probes one address while the other gateway holds it."""
 
     def __init__(self, record: ProbeRecord, request: EchoRequest, token: int, active: bool, neighbours: int) -> None:
         self.recorder = ProbeRecorder(record)
@@ -101,27 +105,27 @@ class _Asker:
         self._interval_s = PING_INTERVAL_S if self._pings else NEIGHBOUR_INTERVAL_S * neighbours
         self.ethertype, self.packet = next(packets(request, token, insist=not self._pings))
         self._was_active = active
-        self.asks = not active
+        self.is_probing = not active
         self.due = 0.0
 
-    def turn(self, now: float) -> None:
-        self.recorder.turn(now, self.asks)
-        self.due = now + (self._interval_s if self.asks else PING_INTERVAL_S)
+    def take_turn(self, now: float) -> None:
+        self.recorder.note_turn(now, self.is_probing)
+        self.due = now + (self._interval_s if self.is_probing else PING_INTERVAL_S)
 
     def on_claim(self, now: float, own: bool) -> None:
-        """Take an ARP packet or a neighbour advertisement in which a gateway uses the address."""
+        """Handle an ARP packet or a neighbour advertisement in which a gateway uses the address."""
         if own:
-            self.asks &= self._was_active
+            self.is_probing &= self._was_active
             return
-        if self._was_active and not self.asks:
-            self.asks = True
+        if self._was_active and not self.is_probing:
+            self.is_probing = True
             self.due = now
-        if self.asks and not self._pings:
-            self.recorder.answer(now)
+        if self.is_probing and not self._pings:
+            self.recorder.note_answer(now)
 
     def on_echo(self, now: float) -> None:
         if self._pings:
-            self.recorder.answer(now)
+            self.recorder.note_answer(now)
 
 
 class Prober:
@@ -133,75 +137,77 @@ class Prober:
     :raises NetworkError: there is no packet socket.
     """
 
-    def __init__(self, wanted: Sequence[ProbeTarget], token: int, active: bool) -> None:
-        self._targets = wanted
+    def __init__(self, targets: Sequence[ProbeTarget], token: int, active: bool) -> None:
+        self._targets = targets
         self._token = token
-        self._echo = 1 + secrets.randbelow(2**32 - 1)
-        neighbours = sum(target.record.method == "neighbour" for target in wanted)
-        self._askers = {
-            (target.request.port, target.request.target): _Asker(
-                target.record, target.request, self._echo, active, neighbours
+        self._echo_token = 1 + secrets.randbelow(2**32 - 1)
+        neighbours = sum(target.record.method == "neighbour" for target in targets)
+        self._probes = {
+            (target.request.port, target.request.target): _AddressProbe(
+                target.record, target.request, self._echo_token, active, neighbours
             )
-            for target in wanted
+            for target in targets
             if target.request
         }
         self.delay_s: float | None = None
         self._stopped = threading.Event()
-        if self._askers:
-            self._socket = self._open()
+        if self._probes:
+            self._socket = self._open_socket()
             threading.Thread(target=self._run, name="rehearsal probe", daemon=True).start()
 
     def stop(self) -> None:
         self._stopped.set()
 
     def records(self) -> list[ProbeRecord]:
-        askers = iter(self._askers.values())
-        return [next(askers).recorder.record if target.request else target.record for target in self._targets]
+        probes = iter(self._probes.values())
+        return [next(probes).recorder.record if target.request else target.record for target in self._targets]
 
-    def _open(self) -> socket.socket:
-        addresses = [address for _port, address in self._askers]
+    def _open_socket(self) -> socket.socket:
+        addresses = [address for _port, address in self._probes]
         # In ascending order: a load beyond the end of a packet drops it.
-        words = sorted(
+        patterns = sorted(
             [
                 (0, self._token),
-                (_ECHO_AT, self._echo),
-                (_ECHO_6_AT, self._echo),
+                (_ECHO_AT, self._echo_token),
+                (_ECHO_6_AT, self._echo_token),
                 *(
                     (_ARP_SENDER_AT if len(address) == 4 else _ADVERTISED_AT, int.from_bytes(address[-4:]))
                     for address in addresses
                 ),
             ]
         )
-        program = [line for at, word in words for line in ((0x20, 0, 0, at), (0x15, 0, 1, word), (0x06, 0, 0, 64))]
+        program = [line for at, word in patterns for line in ((0x20, 0, 0, at), (0x15, 0, 1, word), (0x06, 0, 0, 64))]
         try:
-            opened = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
-            attach_filter(opened, [*program, (0x06, 0, 0, 0)])
+            packet_socket = socket.socket(
+                socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL)
+            )
+            attach_filter(packet_socket, [*program, (0x06, 0, 0, 0)])
         except OSError as error:
             raise NetworkError(
                 Sentence("The outage cannot be measured: %(cause)s.", cause=cause_of(error)),
                 Sentence("The agent needs CAP_NET_RAW."),
             ) from error
-        return opened
+        return packet_socket
 
     def _run(self) -> None:
-        ends = boot_time_s() + MAX_S
+        deadline = boot_time_s() + MAX_DURATION_S
         clock_due = 0.0
         peers = {(target.record.port, target.peer_mac) for target in self._targets if target.request}
         with self._socket:
             readable = select.poll()
             readable.register(self._socket, select.POLLIN)
-            while not self._stopped.is_set() and boot_time_s() < ends:
+            while not self._stopped.is_set() and boot_time_s() < deadline:
                 self._receive()
-                for asker in self._askers.values():
-                    if (now := boot_time_s()) >= asker.due:
-                        asker.turn(now)
-                        if asker.asks:
-                            self._send(asker.request.port, asker.request.target_mac, asker.ethertype, asker.packet)
+                for probe in self._probes.values():
+                    if (now := boot_time_s()) >= probe.due:
+                        probe.take_turn(now)
+                        if probe.is_probing:
+                            self._send(probe.request.port, probe.request.target_mac, probe.ethertype, probe.packet)
                 if boot_time_s() >= clock_due:
                     clock_due = boot_time_s() + CLOCK_INTERVAL_S
                     for port, mac in peers:
                         self._send(port, mac, _ETH_CLOCK, _CLOCK.pack(self._token, boot_time_s()))
-                due = min(clock_due, *(asker.due for asker in self._askers.values()))
+                due = min(clock_due, *(probe.due for probe in self._probes.values()))
                 readable.poll(max(0.0, due - boot_time_s()) * 1000)
 
     def _send(self, port: str, mac: bytes, ethertype: int, packet: bytes) -> None:
@@ -212,9 +218,9 @@ class Prober:
         with suppress(OSError):
             for _ in range(_PACKETS_PER_TURN):
                 packet, (port, ethertype, kind, *_rest) = self._socket.recvfrom(64)
-                self._take(packet, port, ethertype, kind == socket.PACKET_OUTGOING, boot_time_s())
+                self._handle_packet(packet, port, ethertype, kind == socket.PACKET_OUTGOING, boot_time_s())
 
-    def _take(self, packet: bytes, port: str, ethertype: int, own: bool, now: float) -> None:
+    def _handle_packet(self, packet: bytes, port: str, ethertype: int, own: bool, now: float) -> None:
         claimed = echoed = b""
         if ethertype == _ETH_CLOCK and len(packet) >= _CLOCK.size and not own:
             token, sent = _CLOCK.unpack_from(packet)
@@ -227,7 +233,7 @@ class Prober:
         elif ethertype == _ETH_IPV6 and packet[6:7] == b"\x3a":
             claimed = packet[48:64] if packet[40:41] == b"\x88" else b""
             echoed = packet[8:24] if packet[40:41] == b"\x81" else b""
-        if asker := self._askers.get((port, claimed)):
-            asker.on_claim(now, own)
-        elif not own and (asker := self._askers.get((port, echoed))):
-            asker.on_echo(now)
+        if probe := self._probes.get((port, claimed)):
+            probe.on_claim(now, own)
+        elif not own and (probe := self._probes.get((port, echoed))):
+            probe.on_echo(now)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Annotated, Literal, get_args
+from typing import TYPE_CHECKING, Annotated, Literal, get_args
 
-from ..values import Constraint, Count, Json, Text, between, matches, max_length, write
+from ..values import Constraint, Count, Text, between, matches, max_length, write
+
+if TYPE_CHECKING:
+    from .api import SheetJson, SheetSummary
 
 #: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
 MAX_ADDRESSES = 8
@@ -25,13 +28,14 @@ def _is_time(text: str) -> bool:
 
 Time = Annotated[str, Constraint(_is_time, "a time with its zone")]
 SheetId = Annotated[str, matches(SHEET_ID)]
-Words = Annotated[str, max_length(MAX_TEXT)]
+LongText = Annotated[str, max_length(MAX_TEXT)]
 Milliseconds = Annotated[float, between(0, 1e9)]
 Rows = Annotated[int, between(0, 2**62)]
 Step = Literal["check", "failover", "services", "data", "failback"]
 STEPS: tuple[Step, ...] = get_args(Step)
 Result = Literal["running", "passed", "failed", "stopped"]
-#: How an address is asked. ``neighbour`` is ARP or neighbour discovery.
+ServiceKind = Literal["service", "check", "guest_check", "hook", "pppoe"]
+#: How an address is probed. ``neighbour`` is ARP or neighbour discovery.
 Method = Literal["ping", "neighbour"]
 
 
@@ -66,10 +70,10 @@ class ServiceResult:
     """Something that follows the role, on a gateway that has just become active."""
 
     gateway: Text
-    kind: Literal["service", "check", "guest_check", "hook", "pppoe"]
+    kind: ServiceKind
     name: Text
     state: Literal["good", "bad", "pending"]
-    problem: Words = ""
+    problem: LongText = ""
 
 
 @dataclass(frozen=True)
@@ -83,7 +87,7 @@ class Comparison:
     tables: Count
     rows: Rows
     unsettled: Rows = 0
-    differing: Annotated[tuple[Words, ...], max_length(MAX_TABLES)] = ()
+    differing: Annotated[tuple[LongText, ...], max_length(MAX_TABLES)] = ()
 
 
 @dataclass(frozen=True)
@@ -114,15 +118,15 @@ class Sheet:
     result: Result = "running"
     step: Step = "check"
     failed_step: Step | None = None
-    cause: Words = ""
-    remedy: Words = ""
+    cause: LongText = ""
+    remedy: LongText = ""
     moves: Annotated[tuple[Failover, ...], max_length(2)] = ()
     services: Annotated[tuple[ServiceResult, ...], max_length(MAX_SERVICES)] = ()
     data: Comparison | None = None
     active: Text = ""
     ended_at: Time | None = None
 
-    def longest(self) -> Outage | None:
+    def longest_outage(self) -> Outage | None:
         """Return the longest measured outage. A coarse one by ARP counts only with the part that is certain."""
         measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
         return max(
@@ -131,6 +135,14 @@ class Sheet:
             default=None,
         )
 
-    def as_dict(self) -> Json:
-        """Return the sheet as the verbs show it."""
-        return {**write(self), "longest_outage": write(self.longest())}
+    def as_dict(self) -> SheetJson:
+        """Return the sheet as pages and programs get it."""
+        data: SheetJson = write(self) | {"longest_outage": write(self.longest_outage())}
+        return data
+
+    def summarize(self) -> SheetSummary:
+        """Return :meth:`as_dict` without the details."""
+        data = write(self) | {"longest_outage": write(self.longest_outage())}
+        del data["moves"], data["services"]
+        summary: SheetSummary = data
+        return summary

@@ -70,7 +70,7 @@ class Window:
     by: Text
     allowed_at: Time
 
-    def opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
+    def next_opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
         """Return when the next unused window opens, in UTC. That is in the past while it is open.
 
         A time that a change to summer time skips opens an hour later, and one that occurs twice opens the first time.

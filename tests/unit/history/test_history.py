@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.history import archive, timeline
-from flask_hsmx_cluster.history.archive import Archive, Head, Sample
+from flask_hsmx_cluster.history.archive import Archive, EventHeader, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.verbs import MAX_LINE
@@ -95,9 +95,9 @@ def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> 
 
 def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
     revision_state = [
-        Head(10.0, "b", 1, "active", "info"),
-        Head(10.001, "b", 2, "announced", "info"),
-        Head(10.004, "a", 1, "passive", "info"),
+        EventHeader(10.0, "b", 1, "active", "info"),
+        EventHeader(10.001, "b", 2, "announced", "info"),
+        EventHeader(10.004, "a", 1, "passive", "info"),
     ]
     assert [head.kind for head in timeline.in_order(revision_state)] == ["passive", "active", "announced"]
 
@@ -278,8 +278,8 @@ def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.Mon
 
 
 def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(archive.KEPT, "sample", 5)
-    monkeypatch.setitem(archive.KEPT, "event", 2)
+    monkeypatch.setitem(archive.MAX_ROWS, "sample", 5)
+    monkeypatch.setitem(archive.MAX_ROWS, "event", 2)
     file = Archive(tmp_path / "history.sqlite")
     for count, node in enumerate("abacad"):
         ids = range(count * 10, count * 10 + 10)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.history import timeline
-from flask_hsmx_cluster.history.archive import Head
+from flask_hsmx_cluster.history.archive import EventHeader
 from flask_hsmx_cluster.sentence import Sentence
 
 REQUESTED = "an operator requested a failover"
@@ -26,7 +26,7 @@ def takeover(at: float, taker: str, why: str, ms: int) -> list[Event]:
 
 def summaries(*events: Event) -> list[dict]:
     bodies = {
-        Head(at, node, number, kind, severity): {"node": node, "text": text}
+        EventHeader(at, node, number, kind, severity): {"node": node, "text": text}
         for number, (at, node, kind, severity, text) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
     }
     return [incident.summary(bodies) for incident in timeline.incidents(timeline.in_order(bodies))]
