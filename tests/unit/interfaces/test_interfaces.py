@@ -23,12 +23,13 @@ from flask_hsmx_cluster.interfaces import edit
 from flask_hsmx_cluster.interfaces import rules as interfaces_rules
 from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
 from flask_hsmx_cluster.interfaces.edit import Row
-from flask_hsmx_cluster.interfaces.own_addresses import FILE, check_new
+from flask_hsmx_cluster.interfaces.own_addresses import FILE
 from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.preflight.address_conflicts import check_own_addresses
 from flask_hsmx_cluster.settings import revisions, rules
-from flask_hsmx_cluster.settings.addressing import own_addresses
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
+from flask_hsmx_cluster.settings.ports import own_addresses
 from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.gateways import World, in_memory, port, without_real_links
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
@@ -193,7 +194,7 @@ def test_each_port_is_read_a_few_times_only_however_many_addresses_there_are(mon
     monkeypatch.setattr(interfaces_rules, "own_addresses", counting)
     many = [own(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
     x0 = {"name": "x0", "addresses": ["100.64.7.9/32"]}
-    ports = {"x0": x0, **{one.port: {"name": one.port} for one in many}}
+    ports = {"x0": x0, **{one.port: {"name": one.port, "addresses": []} for one in many}}
     told = interfaces_rules.check(having(*many), {A: ports, B: ports})
     assert {one.field for one in told} == {f"interfaces.wan7.{node}" for node in (A, B)}
     assert read.count("x0") <= 4
@@ -487,7 +488,7 @@ def test_an_address_of_a_gateway_that_is_away_is_not_taken(world: World, steps: 
 def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
     ports = {B: [port("wan0", "02:00:00:00:09:02", "junk", "203.0.113.4/29")]}
     wanted = having(own("wan0", "203.0.113.5/29 203.0.113.4/29"))
-    findings = list(check_new(wanted, GOOD, GOOD, ports, lambda *_: []))
+    findings = list(check_own_addresses(wanted, GOOD, GOOD, ports, lambda *_: []))
     assert [one.text for one in findings] == ["B still has 203.0.113.4 on wan0."]
 
 
