@@ -1,7 +1,6 @@
 """Sends one notification and exits. A separate process, because the agent does not load TLS.
 
-Reads a line of JSON (``target``, ``message``, optionally ``within_s``) and writes one (``ok``: do not retry;
-``answer``; after a partial delivery also ``flaw`` and ``later``, or ``sent``: the ids of the notices that arrived).
+Reads a :class:`SendRequest` and writes a :class:`SendResult`, each as a line of JSON.
 """
 
 from __future__ import annotations
@@ -11,15 +10,16 @@ import resource
 import signal
 import sys
 from functools import partial
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from .. import logs
+from ..core.settings.json_form import TargetJson
 from ..errors import ClusterError, cause_of
 from ..sentence import Sentence, joined, with_keys
 from . import mail, syslog, webhook
 from .config import Target
 from .delivery import ALL_S, DeliveryFailed
-from .message import Message
+from .message import Message, MessageJson
 from .splitting import Delivery
 
 #: Address space limit against oversized replies, bytes.
@@ -27,24 +27,47 @@ MEMORY = 512 * 1024 * 1024
 _TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
 
 
-def answer(request: dict[str, Any]) -> dict[str, Any]:
+class SendRequest(TypedDict):
+    """``within_s`` extends the total timeout."""
+
+    target: TargetJson
+    message: MessageJson
+    within_s: NotRequired[float]
+
+
+class SendResult(TypedDict):
+    """``ok`` means: do not retry. ``answer`` is the server's reply, or the error.
+
+    After a partial delivery, ``flaw`` is a warning and ``later`` lists the deferred recipients. After a failure,
+    ``sent`` has the ids of the notices that arrived before it.
+    """
+
+    ok: bool
+    answer: str
+    flaw: NotRequired[str]
+    later: NotRequired[list[str]]
+    sent: NotRequired[list[str]]
+
+
+def answer(request: SendRequest) -> SendResult:
     """Send a message and return the result."""
     delivery = Delivery(partial(_send, request))
     try:
         delivery.run(Message.from_dict(request["message"]))
-        result = {"ok": True, "answer": delivery.answer}
+        result: SendResult = {"ok": True, "answer": delivery.answer}
     except ClusterError as error:
         result = {"ok": False, "answer": joined([error.message, error.remedy])}
     except Exception as error:
         result = {"ok": False, "answer": Sentence("The message could not be sent: %(why)s.", why=cause_of(error))}
-    if delivery.flaw or delivery.later:
-        result |= {"flaw": delivery.flaw, "later": delivery.later}
+    if delivery.warning or delivery.deferred_recipients:
+        result["flaw"] = delivery.warning
+        result["later"] = delivery.deferred_recipients
     if delivery.sent and not result["ok"]:
         result["sent"] = delivery.sent
     return result
 
 
-def _send(request: dict[str, Any], part: Message) -> str:
+def _send(request: SendRequest, part: Message) -> str:
     target = Target.from_dict(request["target"])
     return _TRANSPORTS[target.kind](target, part)
 

@@ -7,4 +7,4 @@ from .manager import NotifyManager
 
 
 def register(agent: Agent) -> None:
-    agent.add(NotifyManager(agent.cluster, agent.rpc, agent.status.get_summary))
+    agent.add(NotifyManager(agent.cluster, agent.store, agent.config, agent.rpc, agent.status.get_summary))

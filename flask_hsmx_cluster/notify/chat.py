@@ -30,22 +30,22 @@ class Request:
     query: str = ""
 
 
-def _slack(_target: Target, message: Message) -> Request:
+def _build_slack_request(_target: Target, message: Message) -> Request:
     text = html.escape(LocalisedLayout(message).body(), quote=False)  # <!channel> would be a mention
     return Request(_encode({"text": text}), max_size=4000)
 
 
-def _discord(_target: Target, message: Message) -> Request:
+def _build_discord_request(_target: Target, message: Message) -> Request:
     body = _encode({"content": LocalisedLayout(message).body(), "allowed_mentions": {"parse": []}})
     return Request(body, max_size=2000, query="wait=true")  # otherwise it confirms a message that it has not saved
 
 
-def _google_chat(_target: Target, message: Message) -> Request:
+def _build_google_chat_request(_target: Target, message: Message) -> Request:
     text = LocalisedLayout(message).body().replace("<users/", "< users/")  # a mention
     return Request(_encode({"text": text}), max_size=4000)  # it refuses every field that it does not know
 
 
-def _teams(_target: Target, message: Message) -> Request:
+def _build_teams_request(_target: Target, message: Message) -> Request:
     blocks = [
         {
             "type": "TextBlock",
@@ -68,7 +68,7 @@ def _teams(_target: Target, message: Message) -> Request:
     return Request(_encode({"type": "message", "attachments": [attachment]}), max_size=12_000)
 
 
-def _ntfy(target: Target, message: Message) -> Request:
+def _build_ntfy_request(target: Target, message: Message) -> Request:
     layout = LocalisedLayout(message)
     title = layout.subject()
     headers = {
@@ -89,9 +89,9 @@ def _encode(content: Json) -> bytes:
 
 #: What builds a request, by format.
 BUILDERS: dict[str, Callable[[Target, Message], Request]] = {
-    "slack": _slack,
-    "teams": _teams,
-    "discord": _discord,
-    "google-chat": _google_chat,
-    "ntfy": _ntfy,
+    "slack": _build_slack_request,
+    "teams": _build_teams_request,
+    "discord": _build_discord_request,
+    "google-chat": _build_google_chat_request,
+    "ntfy": _build_ntfy_request,
 }

@@ -56,16 +56,16 @@ class ContentRefused(DeliveryFailed):
 class PartlyDelivered(ClusterError):
     """Some recipients have or may have the message, so it must not be resent to all.
 
-    :param flaw: a permanent error with its remedy, or "".
-    :param later: recipients that the server has deferred.
+    :param warning: a permanent error with its remedy, or "".
+    :param deferred_recipients: recipients that the server has deferred.
     """
 
     code = "partly_delivered"
 
-    def __init__(self, message: str, flaw: str = "", later: Sequence[str] = ()) -> None:
+    def __init__(self, message: str, warning: str = "", deferred_recipients: Sequence[str] = ()) -> None:
         super().__init__(message)
-        self.flaw = flaw
-        self.later = later
+        self.warning = warning
+        self.deferred_recipients = deferred_recipients
 
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
@@ -125,7 +125,7 @@ def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key
 
 
-def tls(fingerprint: str) -> ssl.SSLContext:
+def create_tls_context(fingerprint: str) -> ssl.SSLContext:
     """Return a context that trusts the system's CAs. With a fingerprint, the caller must check the certificate."""
     context = ssl.create_default_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets none
@@ -137,12 +137,12 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
-    if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
+    if fingerprint and not hmac.compare_digest(actual := _fingerprint(connection), fingerprint):
         raise DeliveryFailed(
             Sentence(
                 "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
                 host=host,
-                shown=shown,
+                shown=actual,
             ),
             Sentence(
                 "If the certificate was renewed, enter the new fingerprint. If not, the "
@@ -154,16 +154,16 @@ def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
 def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
     """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
-        connection = connect(tls(fingerprint))
+        connection = connect(create_tls_context(fingerprint))
     except ssl.SSLCertVerificationError as error:
         refused = failure(error, host, 0)
         try:
-            with closing(connect(tls("any"))) as untrusted:
-                shown = _fingerprint(untrusted.sock)
+            with closing(connect(create_tls_context("any"))) as untrusted:
+                actual = _fingerprint(untrusted.sock)
         except Exception:
             raise refused from None
         raise DeliveryFailed(
-            Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=shown), refused.remedy
+            Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=actual), refused.remedy
         ) from None
     try:
         check_fingerprint(connection.sock, fingerprint, host)

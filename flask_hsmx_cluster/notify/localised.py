@@ -21,7 +21,7 @@ class LocalisedLayout(Layout):
         "test": Sentence("TEST"),
     }
 
-    def say(self, text: str) -> str:
+    def translate(self, text: str) -> str:
         return Translator(self.message.language).gettext(text)
 
     def time(self, iso: str) -> str:

@@ -69,9 +69,9 @@ def send(target: Target, message: Message) -> str:
     :raises DeliveryFailed: it was not accepted.
     :raises PartlyDelivered: some recipients were refused, or the server did not confirm the mail.
     """
-    mail = written(target, message)
+    mail = build_mail(target, message)
     refusals = []
-    for greeting in _greetings(target):
+    for greeting in _list_greetings(target):
         try:
             return _send_as(greeting, target, mail)
         except DeliveryFailed as error:
@@ -79,7 +79,7 @@ def send(target: Target, message: Message) -> str:
                 raise
             refusals.append(error)
     remedy = Sentence("If this lasts, use a sender address of a domain that this server knows.")
-    raise DeliveryFailed(refusals[0].message, _remedy(refusals[0].message) or remedy)
+    raise DeliveryFailed(refusals[0].message, _find_remedy(refusals[0].message) or remedy)
 
 
 def _concerns_greeting(error: BaseException | None) -> bool:
@@ -88,7 +88,7 @@ def _concerns_greeting(error: BaseException | None) -> bool:
     return isinstance(error, smtplib.SMTPHeloError) or (is_late and bool(_GREETING.search(str(error))))
 
 
-def _greetings(target: Target) -> list[str]:
+def _list_greetings(target: Target) -> list[str]:
     """Return the names to try in EHLO, without asking the DNS. An empty one means the own address.
 
     Google's relay wants one of its customer's domains. Other servers refuse their own domain from a stranger.
@@ -101,7 +101,7 @@ def _greetings(target: Target) -> list[str]:
 def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
     host, port = mail_server(target)
     try:
-        with closing(_connected(target, host, port, greeting)) as server:
+        with closing(_connect(target, host, port, greeting)) as server:
             if target.user:
                 _log_in(server, target, host)
             refused = _send_envelope(server, target)
@@ -109,7 +109,7 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
             with suppress(OSError, DeliveryFailed):  # already delivered: ignore errors and our own timeout
                 if confirmed:
                     server.quit()
-        return _outcome(target, refused, confirmed)
+        return _report_outcome(target, refused, confirmed)
     except smtplib.SMTPHeloError as error:
         raise DeliveryFailed(
             Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_reply_text(error, target))
@@ -119,7 +119,7 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
             Sentence(
                 "%(host)s rejected the user name or password: %(error)s", host=host, error=_reply_text(error, target)
             ),
-            _remedy(error) or Sentence("Enter them again."),
+            _find_remedy(error) or Sentence("Enter them again."),
         ) from None
     except smtplib.SMTPSenderRefused as error:
         raise DeliveryFailed(
@@ -129,10 +129,10 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
                 sender=target.sender,
                 error=_reply_text(error, target),
             ),
-            _remedy(error) or Sentence("Use a sender address that this account may use."),
+            _find_remedy(error) or Sentence("Use a sender address that this account may use."),
         ) from None
     except smtplib.SMTPRecipientsRefused as error:
-        raise DeliveryFailed(_not_accepted(error.recipients)) from None
+        raise DeliveryFailed(_describe_refusals(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
         raise DeliveryFailed(
             Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=excerpt(str(error))),
@@ -161,7 +161,7 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
         raise failure(error, host, port) from None
 
 
-def written(target: Target, message: Message) -> EmailMessage:
+def build_mail(target: Target, message: Message) -> EmailMessage:
     """Return the mail. Its headers are set by :mod:`email`, which refuses line breaks in them."""
     mail = EmailMessage()
     layout = LocalisedLayout(message)
@@ -191,7 +191,7 @@ def _log_in(server: smtplib.SMTP, target: Target, host: str) -> None:
     server.login(target.user, target.password)
 
 
-def _remedy(refusal: object) -> str:
+def _find_remedy(refusal: object) -> str:
     """Return the remedy for a known provider's refusal, or nothing."""
     return next((remedy for pattern, remedy in _REMEDIES.items() if re.search(pattern, str(refusal))), "")
 
@@ -202,14 +202,14 @@ def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
     ``send_message`` is avoided because its errors do not show whether the server has the mail.
     """
     server.ehlo_or_helo_if_needed()
-    code, words = server.mail(target.sender)
+    code, text = server.mail(target.sender)
     if code != 250:
-        raise smtplib.SMTPSenderRefused(code, words, target.sender)
+        raise smtplib.SMTPSenderRefused(code, text, target.sender)
     refused: Refusals = {}
     for recipient in target.recipients:
-        code, words = server.rcpt(recipient)
+        code, text = server.rcpt(recipient)
         if code // 100 != 2:
-            refused[recipient] = code, words
+            refused[recipient] = code, text
         if code == 421 or refused.keys() == set(target.recipients):  # 421: the server disconnects
             raise smtplib.SMTPRecipientsRefused(refused)
     return refused
@@ -220,49 +220,49 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
 
     Such a server usually delivers the mail, so a retry would send a duplicate.
     """
-    code, words = server.docmd("DATA")
+    code, text = server.docmd("DATA")
     if code != 354:
-        raise smtplib.SMTPDataError(code, words)
+        raise smtplib.SMTPDataError(code, text)
     content = mail.as_bytes(policy=mail.policy.clone(linesep="\r\n"))
     assert server.sock is not None
     with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:  # smtplib closes its own at a failure
         server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
         try:
-            code, words = server.getreply()
+            code, text = server.getreply()
         except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
-            if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
+            if isinstance(error.__context__, ConnectionResetError) or _has_unacknowledged_data(connection):
                 raise DeliveryFailed(
                     Sentence("The server did not receive the whole e-mail."),
                     Sentence("Check the server's log, and that large packets reach it (MTU)."),
                 ) from None
             return False
     if code // 100 != 2:
-        raise smtplib.SMTPDataError(code, words)
+        raise smtplib.SMTPDataError(code, text)
     return True
 
 
-def _unacknowledged(connection: socket.socket) -> bool:
+def _has_unacknowledged_data(connection: socket.socket) -> bool:
     """Return whether part of the mail is still in the TCP send queue."""
     return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_ALERT
 
 
-def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
+def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     """Return the success message, or raise :class:`PartlyDelivered`."""
-    taken = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
+    accepted = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
     if confirmed:
-        words = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=taken)
+        text = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=accepted)
     else:
-        words = Sentence(
+        text = Sentence(
             "The mail server received the whole e-mail for %(recipients)s, but did not confirm it. Its "
             "log shows whether the e-mail was sent.",
-            recipients=taken,
+            recipients=accepted,
         )
     if confirmed and not refused:
-        return words
+        return text
     permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
-    flaw = joined(["" if confirmed else words, _not_accepted(permanent)])
-    later = [recipient for recipient in refused if recipient not in permanent]
-    raise PartlyDelivered(joined([words, _not_accepted(refused)]), flaw, later)
+    warning = joined(["" if confirmed else text, _describe_refusals(permanent)])
+    deferred_recipients = [recipient for recipient in refused if recipient not in permanent]
+    raise PartlyDelivered(joined([text, _describe_refusals(refused)]), warning, deferred_recipients)
 
 
 class _SMTP(smtplib.SMTP):
@@ -277,10 +277,10 @@ class _SMTP(smtplib.SMTP):
         if not self.local_hostname and self.sock is not None:
             address = self.sock.getsockname()[0].partition("%")[0]
             self.local_hostname = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
-        code, words = self._ehlo_reply = super().ehlo(name)
+        code, text = self._ehlo_reply = super().ehlo(name)
         if code == 421:  # smtplib would go on with HELO, and report only that the server has hung up
-            raise smtplib.SMTPHeloError(code, words)
-        return code, words
+            raise smtplib.SMTPHeloError(code, text)
+        return code, text
 
     def helo(self, name: str = "") -> tuple[int, bytes]:
         try:
@@ -293,7 +293,7 @@ class _SMTPS(_SMTP, smtplib.SMTP_SSL):
     """The same with implicit TLS."""
 
 
-def _connected(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
+def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
     if target.security == "none":
         return _SMTP(host, port, greeting, timeout=STEP_S)
 
@@ -312,17 +312,17 @@ def _connected(target: Target, host: str, port: int, greeting: str) -> smtplib.S
 
 
 def _reply_text(error: smtplib.SMTPResponseException, target: Target) -> str:
-    words = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
+    text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
     login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
-    return excerpt(f"{error.smtp_code} {words}", {login, *secrets_in(target.as_dict())})
+    return excerpt(f"{error.smtp_code} {text}", {login, *secrets_in(target.as_dict())})
 
 
-def _not_accepted(refused: Refusals) -> str:
+def _describe_refusals(refused: Refusals) -> str:
     if not refused:
         return ""
-    reasons = "; ".join(f"{address}: {code} {excerpt(words).rstrip('.')}" for address, (code, words) in refused.items())
+    reasons = "; ".join(f"{address}: {code} {excerpt(text).rstrip('.')}" for address, (code, text) in refused.items())
     temporary = all(code // 100 == 4 for code, _ in refused.values())
     remedy = Sentence("If this persists, check its log.") if temporary else Sentence("Correct or remove the address.")
     return Sentence(
-        "The mail server rejected %(reasons)s. %(remedy)s", reasons=reasons, remedy=_remedy(refused) or remedy
+        "The mail server rejected %(reasons)s. %(remedy)s", reasons=reasons, remedy=_find_remedy(refused) or remedy
     )

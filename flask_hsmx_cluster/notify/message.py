@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
 from ..sentence import Sentence, joined, printable_only, restored, with_keys
+from ..values import REQUIRED, between, one_of, read, write
 from .config import SEVERITIES
 
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
@@ -18,7 +19,7 @@ LONGEST = 600
 #: Longest subject, characters.
 MAX_SUBJECT = 150
 #: Programs match these words in syslog and webhooks.
-_SIGNS = {
+_LABELS = {
     "raised": "ALARM",
     "reminder": "STILL",
     "over": "OVER",
@@ -27,6 +28,49 @@ _SIGNS = {
     "test": "TEST",
 }
 _SEVERITY_NAMES = {"info": Sentence("info"), "warning": Sentence("warning"), "critical": Sentence("critical")}
+
+
+def clean(value: object) -> str:
+    """Return a text as one printable line of bounded length.
+
+    :raises ValueError: it is no text.
+    """
+    if not isinstance(value, str):
+        raise ValueError("expected a text")
+    if len(value) <= LONGEST and value.isprintable():
+        return value  # a sentence keeps its key
+    return printable_only(value[:LONGEST], " ")
+
+
+#: A text from another process, which :func:`.values.read` cleans.
+Line = Annotated[str, clean]
+
+
+class NoticeJson(TypedDict):
+    kind: str
+    ident: str
+    key: str
+    gateway: str
+    severity: str
+    text: str
+    remedy: str
+    at: str
+    times: int
+    id: str
+    user: NotRequired[str]
+
+
+class MessageJson(TypedDict):
+    """``sentences`` has the keys that keep the texts translatable."""
+
+    gateway: str
+    cluster: str
+    at: str
+    news: list[NoticeJson]
+    dropped: int
+    language: NotRequired[str]
+    link: NotRequired[str]
+    sentences: NotRequired[Mapping[str, object]]
 
 
 @dataclass(frozen=True)
@@ -40,54 +84,40 @@ class Notice:
     :param at: when it happened, ISO wall time.
     :param times: how often an alarm was raised since its last notice.
     :param id: lets a receiver detect duplicates.
-    :param user: who caused the event, if that is known.
+    :param user: who caused the event, if that is known. Version 0.1 does not send it.
     """
 
-    kind: str
-    ident: str
-    key: str
-    gateway: str
-    severity: str
-    text: str
-    remedy: str = ""
-    at: str = ""
-    times: int = 1
-    id: str = ""
-    user: str = ""
+    kind: Annotated[str, one_of(*KINDS)]
+    ident: Line
+    key: Line
+    gateway: Line
+    severity: Annotated[str, one_of(*SEVERITIES)]
+    text: Line
+    remedy: Annotated[Line, REQUIRED] = ""
+    at: Annotated[Line, REQUIRED] = ""
+    times: Annotated[int, between(1, 10**6 - 1), REQUIRED] = 1
+    id: Annotated[Line, REQUIRED] = ""
+    user: Line = ""
+
+    @property
+    def is_critical(self) -> bool:
+        return self.severity == "critical"
 
     def named(self) -> Notice:
         """Return the notice with an id."""
         return self if self.id else replace(self, id=uuid4().hex)
 
-    def as_dict(self) -> dict[str, Any]:
-        return dict(vars(self))
+    def as_dict(self) -> NoticeJson:
+        data: NoticeJson = write(self)
+        return data
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> Notice:
+    def from_dict(cls, data: object) -> Notice:
         """Read a notice, ignoring unknown keys.
 
-        :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
+        :raises ValueError: it is malformed.
         """
-        data = {"user": "", **data}  # version 0.1 has none
-        words = {key: clean(data[key]) for key in vars(cls("", "", "", "", "", "")) if key != "times"}
-        if words["kind"] not in KINDS or words["severity"] not in SEVERITIES:
-            raise ValueError("invalid notice")
-        times = data["times"]
-        if type(times) is not int or not 0 < times < 10**6:
-            raise ValueError("invalid notice")
-        return cls(**words, times=times)
-
-
-def clean(value: object) -> str:
-    """Return a text as one printable line of bounded length.
-
-    :raises TypeError: it is no text.
-    """
-    if not isinstance(value, str):
-        raise TypeError("no text")
-    if len(value) <= LONGEST and value.isprintable():
-        return value  # a sentence keeps its key
-    return printable_only(value[:LONGEST], " ")
+        return read(cls, data)
 
 
 def at_least(severity: str, least: str) -> bool:
@@ -121,35 +151,35 @@ class Message:
         present = [notice.severity for notice in self.news if notice.kind != "over"]
         return max(present, key=SEVERITIES.index, default="info")
 
-    def as_dict(self) -> dict[str, Any]:
-        return with_keys({**vars(self), "news": [notice.as_dict() for notice in self.news]})
+    def as_dict(self) -> MessageJson:
+        data: MessageJson = write(with_keys(write(self)))
+        return data
 
     @classmethod
-    def from_dict(cls, data: dict[str, Any]) -> Message:
-        data = restored({key: value for key, value in data.items() if key != "sentences"}, data.get("sentences"))
-        return cls(**{**data, "news": tuple(Notice.from_dict(notice) for notice in data["news"])})
+    def from_dict(cls, data: MessageJson) -> Message:
+        return read(cls, restored(data, data.get("sentences")))
 
 
 class Layout:
     """Subject and body of a message, in English and UTC, as webhooks get them."""
 
-    labels: Mapping[str, str] = _SIGNS
+    labels: Mapping[str, str] = _LABELS
 
     def __init__(self, message: Message) -> None:
         self.message = message
 
     def subject(self) -> str:
         """Return one line with the most urgent notice."""
-        first, *others = _by_urgency(self.message.news)
+        first, *others = _sort_by_urgency(self.message.news)
         more = f" (+{len(others)})" if others else ""
-        text = f"[{self.message.gateway}] {self.say(self.labels[first.kind])}: {self.say(first.text)}"
+        text = f"[{self.message.gateway}] {self.translate(self.labels[first.kind])}: {self.translate(first.text)}"
         room = MAX_SUBJECT - len(more)
         return (text if len(text) <= room else text[: room - 1] + "…") + more
 
     def body(self) -> str:
         """Return the whole text, each alarm with its remedy."""
         message = self.message
-        parts = [self.paragraph(notice) for notice in _by_urgency(message.news)]
+        parts = [self.paragraph(notice) for notice in _sort_by_urgency(message.news)]
         if message.dropped:
             parts.append(
                 [
@@ -160,7 +190,7 @@ class Layout:
                 ]
             )
         parts.append(self.footer())
-        return "\n\n".join("\n".join(map(self.say, lines)) for lines in parts) + "\n"
+        return "\n\n".join("\n".join(map(self.translate, lines)) for lines in parts) + "\n"
 
     def paragraph(self, notice: Notice) -> list[str]:
         """Return the lines of one notice."""
@@ -181,22 +211,22 @@ class Layout:
         message = self.message
         return [Sentence("Sent by %(gateway)s at %(time)s.", gateway=message.gateway, time=self.time(message.at))]
 
-    def say(self, text: str) -> str:
+    def translate(self, text: str) -> str:
         return text
 
     def time(self, iso: str) -> str:
         return f"{iso[:10]} {iso[11:19]} UTC"
 
 
-def line(notice: Notice) -> str:
+def format_line(notice: Notice) -> str:
     """Return a notice as one log line."""
     times = f" ({notice.times} times)" if notice.times > 1 else ""
     remedy = f" {notice.remedy}" if notice.kind in ("raised", "reminder") and notice.remedy else ""
-    return f"{_SIGNS[notice.kind]}: {notice.gateway}: {notice.text}{times}{remedy}"
+    return f"{_LABELS[notice.kind]}: {notice.gateway}: {notice.text}{times}{remedy}"
 
 
-def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
-    kinds = list(_SIGNS)
+def _sort_by_urgency(news: Sequence[Notice]) -> list[Notice]:
+    kinds = list(_LABELS)
     return sorted(
         news,
         key=lambda notice: (

@@ -33,61 +33,61 @@ def normalised(typed: Json) -> Json:
         if _is_text(row.get(key)):
             row[key] = tidy(row[key]).lower()
     if _is_text(row.get("address")):
-        row["address"] = _address(_bare(row["address"]), row)
-    if _is_text(row.get("sender")) and len(senders := mailboxes(row["sender"])) == 1:
+        row["address"] = _normalise_address(_unquote(row["address"]), row)
+    if _is_text(row.get("sender")) and len(senders := parse_mailboxes(row["sender"])) == 1:
         row["sender"] = senders[0]
     if _is_text(row.get("fingerprint")):
         row["fingerprint"] = re.sub("[: -]", "", _FINGERPRINT_LABEL.sub("", tidy(row["fingerprint"]).lower()))
     recipients = row.get("recipients")
     if _is_text(recipients):
-        row["recipients"] = mailboxes(row["recipients"])
+        row["recipients"] = parse_mailboxes(row["recipients"])
     elif isinstance(recipients, list) and all(map(_is_text, recipients)):
-        row["recipients"] = [address for text in recipients for address in mailboxes(text)]
+        row["recipients"] = [address for text in recipients for address in parse_mailboxes(text)]
     return row
 
 
-def mailboxes(text: str) -> list[str]:
+def parse_mailboxes(text: str) -> list[str]:
     """Return the bare addresses in a list such as ``Night desk <night@example.com>; it@example.com``."""
     if MAILBOX.fullmatch(text):
         return [text]
     text = re.sub("[“”„]", '"', _BRACKETED.sub(r"<\1>", tidy(text)))
     words = (enclosed or bare for enclosed, bare in _RECIPIENT.findall(text))
-    return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _bare(word)) for word in words if word))
+    return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _unquote(word)) for word in words if word))
 
 
 def _is_text(value: object) -> bool:
     return isinstance(value, str) and len(value) <= MAX_URL_LENGTH
 
 
-def _bare(text: str) -> str:
+def _unquote(text: str) -> str:
     """Remove invisible characters, and the quotes or angle brackets around a text."""
     text = tidy(text)
     enclosed = _ENCLOSED.fullmatch(text)
     return "".join(enclosed.groups("")).strip() if enclosed else text
 
 
-def _address(text: str, row: Json) -> str:
+def _normalise_address(text: str, row: Json) -> str:
     match row.get("kind"):
         case "mail":
             scheme = "smtps" if row.get("security") == "tls" else "smtp"
-            return _host_and_port(re.sub(f"(?i)^(?:smtp|{scheme})://", "", text).removesuffix("/"))
+            return _normalise_host_and_port(re.sub(f"(?i)^(?:smtp|{scheme})://", "", text).removesuffix("/"))
         case "webhook":
             url, sign, format_name = text.partition("#")
             scheme = "https://" if re.match(r"[\w-]+(\.[\w-]+)+(:443)?/", url) else ""
             return f"{scheme}{url}{sign}{format_name.lower()}"
         case "syslog":
-            return _syslog_server(text)
+            return _normalise_syslog_server(text)
     return text
 
 
-def _syslog_server(text: str) -> str:
+def _normalise_syslog_server(text: str) -> str:
     if text.startswith("/"):
         return f"unix:{text}"
     parts = _SYSLOG.fullmatch(_TRANSPORT_LAST.sub(r"\2://\1", text))
     if parts is None or text.lower().startswith("unix:"):
         return text
     scheme, at_signs, server = parts.groups("")
-    server = _host_and_port(server)
+    server = _normalise_host_and_port(server)
     port = re.search(":([0-9]+)$", server)
     if scheme.lower() in ("udp", "tcp"):
         return f"{scheme}://{server}"
@@ -97,7 +97,7 @@ def _syslog_server(text: str) -> str:
     return f"{transport}://{server}"
 
 
-def _host_and_port(text: str) -> str:
+def _normalise_host_and_port(text: str) -> str:
     with suppress(ValueError):
         IPv6Address(text)
         return f"[{text}]"

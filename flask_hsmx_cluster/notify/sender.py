@@ -33,16 +33,16 @@ class SenderProcess:
 
     def __init__(self, target: Target, message: Message) -> None:
         self.message = message
-        self.flaw = ""  #: after delivery: why some recipients may not get it, and the remedy
-        self.later: tuple[str, ...] = ()  #: recipients that the server has deferred
+        self.warning = ""  #: after delivery: why some recipients may not get it, and the remedy
+        self.deferred_recipients: tuple[str, ...] = ()  #: recipients that the server has deferred
         self.sent: tuple[str, ...] = ()  #: after a failure: ids of the notices that have arrived before it
         self._timeout_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
-        asked = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._timeout_s - EARLIER_S}
+        arguments = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._timeout_s - EARLIER_S}
         self._began_at = boot_time_s()
-        self._output = _in_memory()
+        self._output = _open_memory_file()
         try:
-            with _in_memory() as request:  # a full pipe would block
-                request.write(json.dumps(asked).encode())
+            with _open_memory_file() as request:  # a full pipe would block
+                request.write(json.dumps(arguments).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
                     [*BARE, *worker.command("flask_hsmx_cluster.notify")],
@@ -55,16 +55,16 @@ class SenderProcess:
             raise
 
     def result(self) -> tuple[bool, str] | None:
-        """Return whether the message has arrived and what the server said; None: it is still on its way."""
+        """Return whether the message has arrived and the server's reply; None while the process runs."""
         if self._process.poll() is None:
             if boot_time_s() - self._began_at < self._timeout_s:
                 return None
-            self.end()
+            self.kill()
         if self._output.closed:
             return False, Sentence("Sending timed out.")
         with self._output:
             self._output.seek(0)
-            return self._read(self._output.read(MAX_OUTPUT))
+            return self._parse_output(self._output.read(MAX_OUTPUT))
 
     def wait(self) -> tuple[bool, str]:
         """Wait for the result, and return it."""
@@ -73,24 +73,24 @@ class SenderProcess:
         result = self.result()
         return (False, Sentence("Sending timed out.")) if result is None else result
 
-    def end(self) -> None:
-        """End the process, if it has not ended."""
+    def kill(self) -> None:
+        """Kill the process if it still runs."""
         self._process.kill()
         self._process.wait()
         self._output.close()
 
-    def _read(self, output: bytes) -> tuple[bool, str]:
+    def _parse_output(self, output: bytes) -> tuple[bool, str]:
         try:
-            found = parse_message(output)
-            result = found["ok"] is True, str(found["answer"])[:1000]
-            self.flaw = str(found.get("flaw", ""))[:1000]
-            self.later = tuple(map(str, found.get("later", ())))
-            self.sent = tuple(map(str, found.get("sent", ())))
+            reply = parse_message(output)
+            result = reply["ok"] is True, str(reply["answer"])[:1000]
+            self.warning = str(reply.get("flaw", ""))[:1000]
+            self.deferred_recipients = tuple(map(str, reply.get("later", ())))
+            self.sent = tuple(map(str, reply.get("sent", ())))
         except (ValueError, KeyError, TypeError):
             return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
         return result
 
 
-def _in_memory() -> BinaryIO:
+def _open_memory_file() -> BinaryIO:
     """Return an in-memory file: the request contains a password."""
     return os.fdopen(file_io.memory_file("hsmx-cluster-notify"), "w+b")

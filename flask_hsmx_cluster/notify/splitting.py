@@ -36,8 +36,8 @@ class Delivery:
         self._send = send
         self.answer = ""  #: the reply to the last part that has arrived
         self.sent: list[str] = []  #: ids of the notices that have arrived
-        self.flaw = ""
-        self.later: list[str] = []
+        self.warning = ""
+        self.deferred_recipients: list[str] = []
 
     def run(self, message: Message) -> None:
         """Send all notices, or raise :class:`DeliveryFailed` for the first that does not arrive."""
@@ -66,8 +66,10 @@ class Delivery:
             self.answer = self._send(part)
         except PartlyDelivered as partly:
             self.answer = partly.message
-            self.flaw = partly.flaw or self.flaw
-            self.later += [recipient for recipient in partly.later if recipient not in self.later]
+            self.warning = partly.warning or self.warning
+            self.deferred_recipients += [
+                recipient for recipient in partly.deferred_recipients if recipient not in self.deferred_recipients
+            ]
 
     def _send_refused(self, part: Message, refusal: ContentRefused) -> None:
         """Send as much of a refused notice as the receiver takes."""
@@ -86,7 +88,7 @@ class Delivery:
         try:  # an outage may have ended just now
             return self._send_part(part)
         except ContentRefused as error:
-            self.flaw = Sentence("The notification %(key)s was refused: %(why)s", key=notice.key, why=error.message)
+            self.warning = Sentence("The notification %(key)s was refused: %(why)s", key=notice.key, why=error.message)
 
 
 def _shorten(notice: Notice) -> Iterator[Notice]:

@@ -7,23 +7,23 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
 
 from ..errors import cause_of
 from ..linux import file_io
 from ..linux.clock import Moment, boot_time_s
 from ..logs import Trouble
 from ..sentence import restored, with_keys
-from .policy import TargetState
+from ..values import read, write
+from .policy import StoredTarget, TargetState
 
 log = logging.getLogger(__name__)
 
 FILE_NAME = "notifications.json"
 #: Limit on the file's size, bytes.
 MAX_SIZE = 8 * 1024 * 1024
+_StoredTargets = dict[str, StoredTarget]
 
 
 @dataclass
@@ -31,12 +31,12 @@ class StateFile:
     """The stored state.
 
     :param targets: each target's state, by its name.
-    :param seen: id of the newest event that was taken up; None: none was.
+    :param last_event_id: id of the newest event that was examined; None if none was.
     """
 
     path: Path
     targets: dict[str, TargetState] = field(default_factory=dict)
-    seen: int | None = None
+    last_event_id: int | None = None
     _written: str = ""
     _trouble: Trouble = field(default_factory=lambda: Trouble(log, "The notification history can be saved again"))
 
@@ -48,8 +48,11 @@ class StateFile:
                 data = json.loads(file.read(MAX_SIZE))
             data = restored(data, data.get("sentences"))
             now = boot_time_s()
-            passed_s = max(0.0, -Moment(**data["at"]).left_s())
-            states = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
+            age_s = max(0.0, -Moment(**data["at"]).left_s())
+            states = {
+                name: TargetState.from_stored(target, now, age_s)
+                for name, target in read(_StoredTargets, data["voices"]).items()
+            }
             return cls(path, states, None if data["seen"] is None else int(data["seen"]))
         except FileNotFoundError:
             return cls(path)
@@ -60,11 +63,11 @@ class StateFile:
     def save(self) -> None:
         """Write the state if it has changed."""
         now = boot_time_s()
-        states = {name: state.to_dict(now) for name, state in self.targets.items()}
-        content = json.dumps([_without_ages(states), self.seen])
+        states = {name: state.to_stored(now) for name, state in self.targets.items()}
+        content = json.dumps([write(_without_ages(states)), self.last_event_id])
         if content == self._written:
             return
-        data = {"at": asdict(Moment.after()), "seen": self.seen, "voices": states}
+        data = {"at": asdict(Moment.after()), "seen": self.last_event_id, "voices": write(states)}
         try:
             file_io.write(self.path, json.dumps(with_keys(data)))
             self._written = content
@@ -74,5 +77,5 @@ class StateFile:
             self._trouble.over()
 
 
-def _without_ages(states: Mapping[str, Any]) -> Any:
+def _without_ages(states: _StoredTargets) -> _StoredTargets:
     return {name: {**state, "said": [{**row, "age_s": 0} for row in state["said"]]} for name, state in states.items()}

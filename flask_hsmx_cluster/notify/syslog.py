@@ -24,7 +24,7 @@ _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct",
 #: The local log socket, possibly a symlink.
 LOCAL_LOG = "/dev/log"
 #: Maximum message size, bytes (RFC 5424, section 6.1).
-LONGEST = 2048
+MAX_SIZE = 2048
 
 
 def send(target: Target, message: Message) -> str:
@@ -34,13 +34,13 @@ def send(target: Target, message: Message) -> str:
     """
     transport, host, port = syslog_server(target)
     local = transport == "unix" and os.path.realpath(host) == os.path.realpath(LOCAL_LOG)
-    lines = [written_locally(notice) if local else written(notice, message.gateway) for notice in message.news]
+    lines = [format_local(notice) if local else format_rfc5424(notice, message.gateway) for notice in message.news]
     try:
         if transport == "unix":
             _send_unix(host, lines)
             return Sentence("%(host)s accepted the message.", host=host)
         kind = socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM
-        with _connected(host, port, kind) as connection:
+        with _connect(host, port, kind) as connection:
             for line in lines:
                 connection.sendall(line if transport == "udp" else b"%d %s" % (len(line), line))
             if transport == "tcp":
@@ -54,38 +54,38 @@ def send(target: Target, message: Message) -> str:
     return Sentence("The message was sent. UDP does not confirm delivery, so check the receiver.")
 
 
-def written(notice: Notice, gateway: str) -> bytes:
+def format_rfc5424(notice: Notice, gateway: str) -> bytes:
     """Format a notice as in RFC 5424."""
     at = _header_field(notice.at, 32)
     host = _header_field(gateway, 255)
     key = _header_field(notice.key, 32)
     head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _short(f"{head}\ufeff{message.line(notice)}")
+    return _truncate(f"{head}\ufeff{message.format_line(notice)}")
 
 
-def written_locally(notice: Notice) -> bytes:
+def format_local(notice: Notice) -> bytes:
     """Format a notice like syslog(3), in local time."""
     try:
         at = datetime.fromisoformat(notice.at).astimezone()
     except (ValueError, OverflowError):  # an invalid time from the peer
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
-    return _short(f"<{_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.line(notice)}")
+    return _truncate(f"<{_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_line(notice)}")
 
 
 def _priority(notice: Notice) -> int:
     return _FACILITY + (_SEVERITY["info"] if notice.kind == "over" else _SEVERITY[notice.severity])
 
 
-def _short(text: str) -> bytes:
-    return text.encode()[:LONGEST].decode(errors="ignore").encode()
+def _truncate(text: str) -> bytes:
+    return text.encode()[:MAX_SIZE].decode(errors="ignore").encode()
 
 
-def _header_field(text: str, most: int) -> str:
-    return "".join(char if "!" <= char <= "~" else "_" for char in text)[:most] or "-"
+def _header_field(text: str, max_length: int) -> str:
+    return "".join(char if "!" <= char <= "~" else "_" for char in text)[:max_length] or "-"
 
 
-def _connected(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
+def _connect(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     problem: OSError = OSError("no address")
     for family, _kind, _protocol, _name, address in socket.getaddrinfo(host, port, type=kind):
         connection = socket.socket(family, kind)

@@ -8,7 +8,7 @@ import http.client
 import json
 import ssl
 import time
-from typing import Any
+from typing import TypedDict
 
 from ..errors import cause_of
 from ..http_tls import read_body
@@ -35,17 +35,17 @@ def send(target: Target, message: Message) -> str:
     secrets = secrets_in(target.as_dict())
     host = url.hostname or ""
     port = url.port or (443 if url.scheme == "https" else 80)
-    request = _build(webhook_format(url), target, message)
+    request = _build_request(webhook_format(url), target, message)
     query = "&".join(filter(None, (url.query, request.query)))
     path = (url.path or "/") + (f"?{query}" if query else "")
     try:
-        connection = _connected(target, url.scheme, host, port)
+        connection = _connect(target, url.scheme, host, port)
         try:
-            signed = headers(target, request.body, int(time.time()))
+            signed = build_headers(target, request.body, int(time.time()))
             connection.request("POST", path, request.body, {**signed, **request.headers})
             connection.sock.settimeout(ANSWER_S)
             with connection.getresponse() as answer:
-                text = _text(answer, secrets)
+                text = _read_reply_text(answer, secrets)
         finally:
             connection.close()
     except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a server may hang up on a large body
@@ -79,7 +79,7 @@ def send(target: Target, message: Message) -> str:
     raise ContentRefused(reply, _SEE_LOG, permanent=answer.status < 500)
 
 
-def _build(format_name: str, target: Target, message: Message) -> Request:
+def _build_request(format_name: str, target: Target, message: Message) -> Request:
     """Return the request, or raise :class:`ContentRefused` if its service would refuse or cut it."""
     if format_name not in BUILDERS:
         return Request(json.dumps(content(message)).encode())
@@ -89,7 +89,32 @@ def _build(format_name: str, target: Target, message: Message) -> Request:
     return request
 
 
-def content(message: Message) -> dict[str, Any]:
+class NoticePayload(TypedDict):
+    id: str
+    state: str
+    key: str
+    alarm: str
+    gateway: str
+    severity: str
+    text: str
+    remedy: str
+    at: str
+    times: int
+
+
+class Payload(TypedDict):
+    version: int
+    cluster: str
+    gateway: str
+    sent_at: str
+    severity: str
+    title: str
+    text: str
+    dropped: int
+    news: list[NoticePayload]
+
+
+def content(message: Message) -> Payload:
     """Return the payload of the format ``json``."""
     return {
         "version": 1,
@@ -118,16 +143,16 @@ def content(message: Message) -> dict[str, Any]:
     }
 
 
-def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
+def build_headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
     """Return the headers. The Unix time ``now`` is signed too, so that a receiver can reject replays."""
-    found = {"Content-Type": "application/json", "User-Agent": "hsmx-cluster", "X-HSMX-Timestamp": str(now)}
+    headers = {"Content-Type": "application/json", "User-Agent": "hsmx-cluster", "X-HSMX-Timestamp": str(now)}
     if target.password:
         signature = hmac.new(target.password.encode(), f"{now}.".encode() + payload, hashlib.sha256).hexdigest()
-        found["X-HSMX-Signature"] = f"sha256={signature}"
-    return found
+        headers["X-HSMX-Signature"] = f"sha256={signature}"
+    return headers
 
 
-def _text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
+def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
         return excerpt(read_body(answer, ANSWER_READ), secrets)
@@ -135,7 +160,7 @@ def _text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
         return ""
 
 
-def _connected(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:
+def _connect(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:
     if scheme == "http":
         return http.client.HTTPConnection(host, port, timeout=STEP_S)
 

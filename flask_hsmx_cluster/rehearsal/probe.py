@@ -1,6 +1,6 @@
 """Probes the virtual IPs through the guests' network during one failover, on a thread of its own.
 
-It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to probe
+It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to ask
 when it hears the other gateway's announcement. Both gateways also send each other their clocks in Ethernet frames,
 which take a hundredth of the time of a request through the web app.
 """

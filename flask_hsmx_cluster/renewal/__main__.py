@@ -9,12 +9,13 @@ import json
 import resource
 import signal
 import sys
-from typing import Any
+from typing import TypedDict
 
 from .. import logs
 from ..errors import ClusterError, cause_of
 from ..sentence import with_keys
-from .probe import look
+from .certificate import CertificateJson
+from .probe import read_certificate
 
 #: Address space limit against oversized replies, bytes.
 MEMORY = 512 * 1024 * 1024
@@ -22,10 +23,20 @@ MEMORY = 512 * 1024 * 1024
 ALL_S = 5
 
 
-def answer(request: dict[str, Any]) -> dict[str, Any]:
+class ProbeRequest(TypedDict):
+    host: str
+    port: int
+
+
+class ProbeReply(TypedDict, total=False):
+    certificate: CertificateJson
+    problem: str
+
+
+def answer(request: ProbeRequest) -> ProbeReply:
     """Return the certificate or the problem."""
     try:
-        return {"certificate": look(request["host"], request["port"]).as_dict()}
+        return {"certificate": read_certificate(request["host"], request["port"]).as_dict()}
     except ClusterError as error:
         return {"problem": error.message}
     except Exception as error:

@@ -9,7 +9,7 @@ from ..core.rpc.request import ControlRequest
 from ..errors import FindingJson
 from ..values import named
 from .certificate import CertificateJson, Severity, Validity
-from .guide import Kind
+from .steps import Kind
 
 
 class CertificateStatus(CertificateJson):

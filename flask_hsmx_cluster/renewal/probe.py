@@ -33,7 +33,7 @@ class NotSeen(ClusterError):
     code = "not_seen"
 
 
-def look(host: str, port: int) -> Certificate:
+def read_certificate(host: str, port: int) -> Certificate:
     """Return the server's certificate, or raise :class:`NotSeen`."""
     where = Sentence("%(host)s port %(port)s", host=host, port=port)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -65,26 +65,26 @@ def look(host: str, port: int) -> Certificate:
 def parse(content: bytes) -> Certificate:
     """Parse a DER certificate, or raise :class:`NotSeen`."""
     try:
-        found = x509.load_der_x509_certificate(content)
+        certificate = x509.load_der_x509_certificate(content)
         return Certificate(
             hashlib.sha256(content).hexdigest(),
-            _names(found),
-            _clean(found.issuer.rfc4514_string()),
-            int(found.not_valid_before_utc.timestamp()),
-            int(found.not_valid_after_utc.timestamp()),
+            _read_names(certificate),
+            _clean(certificate.issuer.rfc4514_string()),
+            int(certificate.not_valid_before_utc.timestamp()),
+            int(certificate.not_valid_after_utc.timestamp()),
         )
     except _UNREADABLE:
         raise NotSeen(Sentence("the certificate cannot be read")) from None
 
 
-def _names(found: x509.Certificate) -> tuple[str, ...]:
+def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
-        names = found.extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
+        names = certificate.extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
         assert isinstance(names, x509.SubjectAlternativeName)
         texts = [str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
     except x509.ExtensionNotFound:
         texts = []
-    texts = texts or [str(name.value) for name in found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    texts = texts or [str(name.value) for name in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     return tuple(dict.fromkeys(map(_clean, texts[:MAX_NAMES])))
 
 

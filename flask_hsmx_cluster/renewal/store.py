@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from sqlalchemy import delete
 
-from .. import models as m
+from .. import models
 from ..agent.store.records import from_rows, to_rows
 from ..agent.store.sqlite import StoreFile, damaged
 from ..sentence import Sentence
 from ..values import write
-from .guide import Guide
+from .steps import Renewal
 
 
 class RenewalStore:
@@ -18,22 +18,22 @@ class RenewalStore:
     def __init__(self, file: StoreFile) -> None:
         self._file = file
 
-    def load(self) -> Guide | None:
+    def load(self) -> Renewal | None:
         """Return the latest renewal, or None if this cluster has had none."""
         with self._file.session() as session:
-            row = session.get(m.Guide, 1)
+            row = session.get(models.Guide, 1)
             if row is None:
                 return None
-            [data] = from_rows(m.Guide, [row])
+            [data] = from_rows(models.Guide, [row])
             try:
-                return Guide.from_dict({**data, "before": data["gateways"]})
+                return Renewal.from_dict({**data, "before": data["gateways"]})
             except ValueError:
                 raise damaged(self._file.path, Sentence("a renewal cannot be read")) from None
 
-    def save(self, guide: Guide) -> None:
+    def save(self, renewal: Renewal) -> None:
         """Replace the stored renewal."""
         with self._file.session() as session:
-            session.execute(delete(m.Guide))
-            data = write(guide)
+            session.execute(delete(models.Guide))
+            data = write(renewal)
             data["gateways"] = data.pop("before")
-            session.add_all(to_rows(m.Guide, [data]))
+            session.add_all(to_rows(models.Guide, [data]))

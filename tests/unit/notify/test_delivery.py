@@ -130,30 +130,30 @@ class Mailbox:
     def _talk(self, one: socketserver.StreamRequestHandler) -> None:
         files = [one.rfile, one.wfile]
 
-        def say(text: str) -> None:
+        def translate(text: str) -> None:
             files[1].write(f"{text}\r\n".encode())  # type: ignore[attr-defined]
 
         secure: ssl.SSLSocket | None = None
-        say("220 mail")
+        translate("220 mail")
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
             if line in self.answers:
-                say(self.answers[line])
+                translate(self.answers[line])
             elif verb in self.answers:
-                say(self.answers[verb])
+                translate(self.answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
-                say("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
+                translate("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
             elif verb == "STARTTLS" and self.tls:
-                say("220 go on")
+                translate("220 go on")
                 secure = self.tls.wrap_socket(one.connection, server_side=True)
                 one.connection = one.request = secure
                 files[:] = [secure.makefile("rb"), secure.makefile("wb", 0)]
             elif verb == "AUTH":
-                say("235 ok" if self.password else "535 who are you")
+                translate("235 ok" if self.password else "535 who are you")
             elif verb == "DATA":
-                say("354 go on")
+                translate("354 go on")
                 content = b""
                 while (part := files[0].readline()) != b".\r\n":
                     content += part
@@ -161,12 +161,12 @@ class Mailbox:
                 if (last := self.answers.get(".", "250 queued as 7")) == "hang up":
                     return
                 if last:
-                    say(last)
+                    translate(last)
             elif verb == "QUIT":
-                say("221 bye")
+                translate("221 bye")
                 return
             else:
-                say("250 ok")
+                translate("250 ok")
 
 
 @contextmanager
@@ -322,8 +322,8 @@ def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -
     assert len(box.mails) == 1
     assert "e-mail for here@x.org." in answer
     assert "450 greylisted" in answer
-    assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
-    assert sending.later == ("grey@x.org",)
+    assert sending.warning == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
+    assert sending.deferred_recipients == ("grey@x.org",)
 
 
 @pytest.mark.parametrize("last", ["", "hang up"])

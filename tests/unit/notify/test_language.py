@@ -96,11 +96,11 @@ def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
 def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
     memory = StateFile.load(str(tmp_path))
     memory.targets["night"] = TargetState(waiting=[ALARM])
-    memory.targets["night"].try_later((ALARM,), MAIL.recipients, "", 0.0)
+    memory.targets["night"].defer((ALARM,), MAIL.recipients, "", 0.0)
     memory.save()
     state = StateFile.load(str(tmp_path)).targets["night"]
     assert IN_GERMAN in body(*state.waiting)
-    assert IN_GERMAN in body(*state.put_off[0].news)
+    assert IN_GERMAN in body(*state.deferred[0].news)
 
 
 def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: F811

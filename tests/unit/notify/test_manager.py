@@ -14,7 +14,7 @@ from flask_hsmx_cluster.notify import manager, state
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.manager import NotifyManager, events, identity, not_ready
 from flask_hsmx_cluster.notify.message import Message
-from flask_hsmx_cluster.notify.policy import GRACE_S, PUT_OFF_S
+from flask_hsmx_cluster.notify.policy import DEFERRAL_DELAYS_S, STARTUP_GRACE_S
 from tests.unit.gateways import LAN_ADDRESS, World
 
 pytestmark = pytest.mark.slow
@@ -36,8 +36,8 @@ class Post:
 
     got: list[str] = field(default_factory=list)
     refuses: str = ""
-    flaw: str = ""
-    later: tuple[str, ...] = ()
+    warning: str = ""
+    deferred_recipients: tuple[str, ...] = ()
     to: list[tuple[str, ...]] = field(default_factory=list)
 
     def by(self, gateway: str) -> Any:
@@ -45,7 +45,7 @@ class Post:
             self.to.append(target.recipients)
             if not self.refuses:
                 self.got.extend(f"{gateway}: {one.kind} {one.key}" for one in message.news)
-            return _Sent(message, self.refuses, self.flaw, self.later)
+            return _Sent(message, self.refuses, self.warning, self.deferred_recipients)
 
         return send
 
@@ -54,8 +54,8 @@ class Post:
 class _Sent:
     message: Message
     refused: str
-    flaw: str
-    later: tuple[str, ...]
+    warning: str
+    deferred_recipients: tuple[str, ...]
     sent: tuple[str, ...] = ()
 
     def result(self) -> tuple[bool, str]:
@@ -107,7 +107,7 @@ class Pair:
             for name in "AB":
                 if name not in self.dead:
                     self.notifiers[name].look()
-            self.clock.now += manager.LOOK_INTERVAL_S
+            self.clock.now += manager.POLL_INTERVAL_S
         return self.post.got[before:]
 
 
@@ -121,7 +121,7 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     pair = Pair(world, clock)
     for notifier in pair.notifiers.values():
         notifier._started_at = notifier._in_step_at = clock.now
-    pair.run(GRACE_S + 10)
+    pair.run(STARTUP_GRACE_S + 10)
     pair.post.got.clear()
     yield pair
 
@@ -236,7 +236,7 @@ def mail_to(pair: Pair, *recipients: str) -> None:
 
 def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twice(pair: Pair) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.flaw = "b@x.org is unknown."
+    pair.post.warning = "b@x.org is unknown."
     pair.alarms["A"] = ["disk"]
     assert pair.run(90) == ["A: raised disk"]
     (alarm,) = pair.notifiers["A"].alarms()
@@ -250,16 +250,16 @@ def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twic
 @pytest.mark.parametrize("for_ever", [False, True])
 def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, for_ever: bool) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.later = ("b@x.org",)
+    pair.post.deferred_recipients = ("b@x.org",)
     pair.alarms["A"] = ["disk"]
     pair.run(12)
     pair.notifiers["A"]._memory = state.StateFile.load(str(pair.world.root / "A"))
-    pair.post.later = ()
+    pair.post.deferred_recipients = ()
     pair.post.refuses = "452 full" if for_ever else ""
-    for wait_s in (*PUT_OFF_S, 3600):
+    for wait_s in (*DEFERRAL_DELAYS_S, 3600):
         pair.clock.now += wait_s
         pair.run(6)
-    assert pair.post.to == [("a@x.org", "b@x.org")] + [("b@x.org",)] * (len(PUT_OFF_S) if for_ever else 1)
+    assert pair.post.to == [("a@x.org", "b@x.org")] + [("b@x.org",)] * (len(DEFERRAL_DELAYS_S) if for_ever else 1)
     assert bool(pair.notifiers["A"].alarms()) is for_ever
 
 

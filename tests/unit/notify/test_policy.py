@@ -11,11 +11,11 @@ import pytest
 from flask_hsmx_cluster.notify import message as notify_message
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import (
-    BETWEEN_S,
+    BATCH_DELAY_S,
     MAX_HISTORY,
     MAX_WAITING,
+    MIN_MESSAGE_INTERVAL_S,
     RETRY_S,
-    SETTLE_S,
     Limits,
     TargetState,
 )
@@ -70,7 +70,7 @@ def test_what_comes_together_is_told_together_and_a_storm_in_few_messages(target
     for count in range(60):  # another alarm each second
         target.run(1, *(alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(count)), DISK, PATH)
     target.run(60, *(alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(60)), DISK, PATH)
-    assert len(target.got) <= 2 + 120 / BETWEEN_S
+    assert len(target.got) <= 2 + 120 / MIN_MESSAGE_INTERVAL_S
     assert sum(map(len, target.got)) == 62
 
 
@@ -133,7 +133,7 @@ def test_what_changes_while_a_slow_server_takes_the_message_is_told(
 def test_only_what_is_severe_enough_is_told(target: Listener) -> None:
     limits = Limits("critical", 1800.0, 0.0)
     assert target.run(60, DISK, DEAD, limits=limits) == [["raised peer"]]
-    target.voice.tell([Notice("event", "e1", "active", "a", "warning", "x")], target.now, limits)
+    target.voice.add_events([Notice("event", "e1", "active", "a", "warning", "x")], target.now, limits)
     assert target.run(60, DEAD, limits=limits) == []
 
 
@@ -157,7 +157,7 @@ def test_the_queue_is_bounded_and_keeps_the_most_severe(target: Listener) -> Non
     target.answers = False
     target.run(5, DEAD)
     for count in range(3 * MAX_WAITING):
-        target.voice.tell([Notice("event", f"e{count}", "x", "a", "warning", "x")], target.now, LIMITS)
+        target.voice.add_events([Notice("event", f"e{count}", "x", "a", "warning", "x")], target.now, LIMITS)
     assert len(target.voice.waiting) == MAX_WAITING
     assert target.voice.dropped == 2 * MAX_WAITING + 1
     assert any(one.key == "peer" for one in target.voice.waiting)
@@ -166,10 +166,10 @@ def test_the_queue_is_bounded_and_keeps_the_most_severe(target: Listener) -> Non
 def test_nothing_is_over_because_the_agent_has_just_started(target: Listener) -> None:
     target.run(60, DISK)
     kept = json.loads(json.dumps(target.voice.to_dict(target.now)))
-    later = Listener(TargetState.from_dict(kept, 5.0, 100.0), now=5.0)
-    assert later.run(40, grace=True) == []
-    assert later.run(40, DISK) == [], "it was told before the start"
-    assert later.run(40) == [["over disk"]]
+    deferred_recipients = Listener(TargetState.from_dict(kept, 5.0, 100.0), now=5.0)
+    assert deferred_recipients.run(40, grace=True) == []
+    assert deferred_recipients.run(40, DISK) == [], "it was told before the start"
+    assert deferred_recipients.run(40) == [["over disk"]]
 
 
 def test_what_waited_is_told_after_a_restart(target: Listener) -> None:
@@ -199,11 +199,11 @@ def test_the_gateway_that_goes_on_tells_nothing_twice(target: Listener) -> None:
 def test_what_lasts_is_not_handed_over_but_what_is_past(target: Listener) -> None:
     target.answers = False
     target.run(60, DISK, PATH)
-    target.voice.tell([Notice("event", "e1", "passive", "a", "warning", "x").named()], target.now, LIMITS)
+    target.voice.add_events([Notice("event", "e1", "passive", "a", "warning", "x").named()], target.now, LIMITS)
     target.run(1, DISK)
-    handed = target.voice.hand_over()
+    handed = target.voice.notices_to_forward()
     assert [f"{one.kind} {one.key}" for one in handed] == ["passed path_sync", "event passive"]
-    target.voice.forget_waiting({one.id for one in handed})
+    target.voice.drop_forwarded({one.id for one in handed})
     assert target.voice.waiting == []
 
 
@@ -241,8 +241,8 @@ def test_news_from_outside_are_one_short_line() -> None:
 
 def test_it_waits_a_moment_for_what_belongs_together(target: Listener) -> None:
     target.voice.hear({DISK.ident: DISK}, 0.0, "2030-01-02T03:04:05.000+00:00", LIMITS)
-    assert not target.voice.due(SETTLE_S - 0.1)
-    assert target.voice.due(SETTLE_S)
+    assert not target.voice.due(BATCH_DELAY_S - 0.1)
+    assert target.voice.due(BATCH_DELAY_S)
 
 
 def test_a_critical_alarm_ends_a_long_back_off(target: Listener) -> None:
@@ -250,4 +250,6 @@ def test_a_critical_alarm_ends_a_long_back_off(target: Listener) -> None:
     for _ in range(12):
         target.voice.failed("refused", target.now)
     assert target.run(60, DISK, PATH) == []
-    assert target.run(BETWEEN_S + 1, DISK, PATH, DEAD) == [["raised disk", "raised path_sync", "raised peer"]]
+    assert target.run(MIN_MESSAGE_INTERVAL_S + 1, DISK, PATH, DEAD) == [
+        ["raised disk", "raised path_sync", "raised peer"]
+    ]

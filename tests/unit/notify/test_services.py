@@ -237,13 +237,13 @@ def test_an_all_clear_does_not_overtake_its_alarm() -> None:
         if len(part.news) > 1:
             raise ContentRefused("too long")
         order.append(part.news[0].id)
-        raise PartlyDelivered("in part", later=["grey@example.com"])
+        raise PartlyDelivered("in part", deferred_recipients=["grey@example.com"])
 
     order: list[str] = []
     delivery = splitting.Delivery(take)
     delivery.run(replace(SINGLE, news=(WARNINGS[0], replace(DEAD, kind="over", id="over"), DEAD)))
     assert order == ["over", DEAD.id, WARNINGS[0].id]
-    assert delivery.later == ["grey@example.com"]
+    assert delivery.deferred_recipients == ["grey@example.com"]
 
 
 # Mail services

@@ -63,7 +63,7 @@ def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> No
     side._certificate = None
 
 
-def guide_of(gateway: Gateway) -> Any:
+def renewal_of(gateway: Gateway) -> Any:
     return gateway.agent.get(RenewalManager).under_way()
 
 
@@ -81,7 +81,7 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
     told = b.renewal_begin("certificate")  # begun on the passive one, for a change
     assert told["first"] == "B"
     assert told["by"] == "B"
-    assert guide_of(world.a) == guide_of(world.b) is not None
+    assert renewal_of(world.a) == renewal_of(world.b) is not None
     assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"]
     assert not told["may_fail_over"]
     shows(world.b, certificate(7), boot="second")
@@ -96,7 +96,7 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
         f"{8:064x}",
     }
     a.renewal_end()
-    assert guide_of(world.a) is guide_of(world.b) is None
+    assert renewal_of(world.a) is renewal_of(world.b) is None
     for gateway in (world.a, world.b):
         assert {"renewal_begun", "renewal_ended"} <= set(gateway.event_kinds())
 
@@ -136,20 +136,20 @@ def test_the_other_gateway_is_looked_at_right_before_the_fail_over(world: World)
 
 def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a)
+    begun = renewal_of(world.a)
     world.cut = True
     world.restart("A")
-    assert guide_of(world.a) == begun
+    assert renewal_of(world.a) == begun
     shows(world.a, certificate(1))
     world.a.service.renewal_end()
-    assert guide_of(world.b) == begun, "it could not be told"
+    assert renewal_of(world.b) == begun, "it could not be told"
     world.cut = False
     run_job(world.b)
-    assert guide_of(world.b) is None
+    assert renewal_of(world.b) is None
     world.a.heartbeat.role = "active"
     world.b.heartbeat.role = "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
-    assert guide_of(world.a).number == begun.number + 1
+    assert renewal_of(world.a).number == begun.number + 1
 
 
 def test_only_what_can_be_followed_is_begun(world: World) -> None:
@@ -166,7 +166,7 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
     world.cut = True
     with pytest.raises(PeerUnavailable):
         world.a.service.renewal_begin("firmware")
-    assert guide_of(world.a) is None
+    assert renewal_of(world.a) is None
 
 
 def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -210,8 +210,8 @@ def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     world.b.service.leave(force=True)
-    assert world.b.store.guide() is None
-    assert guide_of(world.b) is None
+    assert world.b.store.renewal() is None
+    assert renewal_of(world.b) is None
 
 
 def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
@@ -266,25 +266,25 @@ def test_nonsense_of_the_other_gateway_is_refused(world: World, told: dict[str, 
     stranger = {**world.b.agent.get(RenewalManager).own().as_dict(), "node_id": "c" * 32}
     with pytest.raises(RequestRefused):
         side._take({"facts": stranger, "guide": None})
-    assert side._guide() is None
+    assert side._load_renewal() is None
 
 
 def test_a_guide_of_other_gateways_is_not_taken(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a).as_dict()
+    begun = renewal_of(world.a).as_dict()
     begun["before"][0]["node_id"] = "c" * 32
     begun["number"] = 99
     world.a.agent.get(RenewalManager)._take(
         {"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": begun}
     )
-    assert guide_of(world.a).number == 1
+    assert renewal_of(world.a).number == 1
 
 
 def test_no_number_that_is_made_up_ends_the_counting(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    told = {**guide_of(world.a).as_dict(), "number": 2**31 - 1, "ended_at": "2030-01-01T00:00:00+00:00"}
+    told = {**renewal_of(world.a).as_dict(), "number": 2**31 - 1, "ended_at": "2030-01-01T00:00:00+00:00"}
     world.a.agent.get(RenewalManager)._take({"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": told})
-    assert guide_of(world.a).number == 1
+    assert renewal_of(world.a).number == 1
     world.a.service.renewal_end()
     world.b.service.renewal_begin("certificate")
-    assert guide_of(world.a).number == guide_of(world.b).number == 2
+    assert renewal_of(world.a).number == renewal_of(world.b).number == 2

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.renewal.certificate import CRITICAL_DAYS, DAY_S, WARNING_DAYS, Certificate
-from flask_hsmx_cluster.renewal.guide import KINDS, Before, GatewayFacts, Guide, Kind, checks, progress
+from flask_hsmx_cluster.renewal.steps import KINDS, Baseline, GatewayReport, Kind, Renewal, checks, progress
 
 NOW = 1_900_000_000
 A = "a" * 32
@@ -24,7 +24,7 @@ def certificate(number: int, start: int = NOW - 300 * DAY_S, end: int = NOW + 40
     return Certificate(f"{number:064x}", ("wifi.example",), "CN=CA", start, end)
 
 
-def facts(node: str, **changes: Any) -> GatewayFacts:
+def facts(node: str, **changes: Any) -> GatewayReport:
     whole: dict[str, Any] = {
         "node_id": node,
         "name": NAMES[node],
@@ -38,11 +38,11 @@ def facts(node: str, **changes: Any) -> GatewayFacts:
         "protocol_least": 1,
         **changes,
     }
-    return GatewayFacts(**whole)
+    return GatewayReport(**whole)
 
 
-def guide(kind: Kind = "certificate") -> Guide:
-    return Guide(1, kind, "2030-01-01T00:00:00+00:00", "gateway-a", (Before.of(facts(B)), Before.of(facts(A))))
+def renewal(kind: Kind = "certificate") -> Renewal:
+    return Renewal(1, kind, "2030-01-01T00:00:00+00:00", "gateway-a", (Baseline.of(facts(B)), Baseline.of(facts(A))))
 
 
 _certificates = st.none() | st.builds(
@@ -53,7 +53,7 @@ _certificates = st.none() | st.builds(
 )
 
 
-def _any_facts(node: str) -> st.SearchStrategy[GatewayFacts]:
+def _any_facts(node: str) -> st.SearchStrategy[GatewayReport]:
     return st.builds(
         lambda **changes: facts(node, **changes),
         boot=st.sampled_from("12"),
@@ -71,8 +71,8 @@ _pairs = st.fixed_dictionaries({}, optional={A: _any_facts(A), B: _any_facts(B)}
 
 
 @given(st.sampled_from(KINDS), _pairs, st.sampled_from([A, B, None]))
-def test_whatever_the_facts_the_guide_is_sound(kind: Kind, pair: dict[str, GatewayFacts], active: str | None) -> None:
-    found = progress(guide(kind), pair, active, NOW)
+def test_whatever_the_facts_the_guide_is_sound(kind: Kind, pair: dict[str, GatewayReport], active: str | None) -> None:
+    found = progress(renewal(kind), pair, active, NOW)
     todo = [step for step in found.steps if step.state != "done"]
     doing = [step for step in found.steps if step.state == "now"]
     assert found.finished == (not todo) == (found.renewed == {A, B})
@@ -89,23 +89,23 @@ def test_whatever_the_facts_the_guide_is_sound(kind: Kind, pair: dict[str, Gatew
 
 @given(_pairs, st.sampled_from([A, B]))
 def test_a_fail_over_is_forbidden_unless_a_valid_certificate_was_seen(
-    pair: dict[str, GatewayFacts], target: str
+    pair: dict[str, GatewayReport], target: str
 ) -> None:
     seen = pair[target].certificate if target in pair else None
     valid = seen is not None and pair[target].https and seen.not_before <= NOW <= seen.not_after
     other = facts(A if target == B else B)
-    found = list(checks("certificate", pair.get(target), other, guide().before, NOW))
+    found = list(checks("certificate", pair.get(target), other, renewal().before, NOW))
     assert any(one.blocking for one in found) == (not valid)
 
 
 @given(_any_facts(A), _any_facts(B))
-def test_an_upgrade_is_forbidden_only_where_no_protocol_is_common(one: GatewayFacts, other: GatewayFacts) -> None:
+def test_an_upgrade_is_forbidden_only_where_no_protocol_is_common(one: GatewayReport, other: GatewayReport) -> None:
     common = range(max(one.protocol_least, other.protocol_least), min(one.protocol, other.protocol) + 1)
-    found = list(checks("firmware", one, other, guide("firmware").before, NOW))
+    found = list(checks("firmware", one, other, renewal("firmware").before, NOW))
     assert any(finding.blocking for finding in found) == (not common)
 
 
-def _renew(one: GatewayFacts, kind: Kind) -> GatewayFacts:
+def _renew(one: GatewayReport, kind: Kind) -> GatewayReport:
     fresh: dict[Kind, dict[str, Any]] = {
         "certificate": {"certificate": certificate(7)},
         "firmware": {"firmware": "5.3"},
@@ -126,21 +126,23 @@ def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens
             node = A if one[-1] == "a" else B
             pair[node] = replace(pair[node], boot="2")
         else:
-            step = next((step for step in progress(guide(kind), pair, active, NOW).steps if step.state == "now"), None)
+            step = next(
+                (step for step in progress(renewal(kind), pair, active, NOW).steps if step.state == "now"), None
+            )
             if step is None:
                 continue
             if step.key == "failover":
                 assert not any(
-                    found.blocking for found in checks(kind, pair[step.node_id], pair[active], guide().before, NOW)
+                    found.blocking for found in checks(kind, pair[step.node_id], pair[active], renewal().before, NOW)
                 )
                 active = step.node_id
             else:
                 pair[step.node_id] = _renew(pair[step.node_id], kind)
-    assert progress(guide(kind), pair, active, NOW).finished
+    assert progress(renewal(kind), pair, active, NOW).finished
 
 
 def test_the_order_is_the_manuals() -> None:
-    found = progress(guide(), {A: facts(A), B: facts(B)}, A, NOW)
+    found = progress(renewal(), {A: facts(A), B: facts(B)}, A, NOW)
     assert [(step.key, step.node_id) for step in found.steps] == [
         ("install", B),
         ("reboot", B),
@@ -154,7 +156,7 @@ def test_the_order_is_the_manuals() -> None:
 
 def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
     pair = {A: facts(A), B: facts(B, certificate=certificate(7))}
-    assert [step.state for step in progress(guide(), pair, A, NOW).steps[:4]] == ["done", "now", "next", "next"]
+    assert [step.state for step in progress(renewal(), pair, A, NOW).steps[:4]] == ["done", "now", "next", "next"]
 
 
 @pytest.mark.parametrize(
@@ -168,12 +170,12 @@ def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
 )
 def test_what_stands_in_the_way_is_named(changes: dict[str, Any], note: str) -> None:
     pair = {A: facts(A), B: facts(B, boot="2", **changes)}
-    assert {step.note for step in progress(guide(), pair, A, NOW).steps} == {"", note}
+    assert {step.note for step in progress(renewal(), pair, A, NOW).steps} == {"", note}
 
 
 def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
     lost = replace(certificate(7, end=NOW + 3 * DAY_S), names=("other.example",))
-    found = list(checks("certificate", facts(B, certificate=lost), facts(A), guide().before, NOW))
+    found = list(checks("certificate", facts(B, certificate=lost), facts(A), renewal().before, NOW))
     assert [one.key for one in found] == ["renewal_names", "renewal_soon"]
     assert not any(one.blocking for one in found)
 
@@ -206,11 +208,11 @@ def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) ->
 
 
 @given(_any_facts(A), st.sampled_from(KINDS))
-def test_facts_and_guides_survive_the_wire(one: GatewayFacts, kind: Kind) -> None:
-    assert GatewayFacts.from_dict(one.as_dict()) == one
-    begun = replace(guide(kind), before=(Before.of(one), Before.of(facts(B))))
-    assert Guide.from_dict(begun.as_dict()) == begun
-    assert Guide.from_dict(begun.ended("later").as_dict()).is_newer_than(begun)
+def test_facts_and_guides_survive_the_wire(one: GatewayReport, kind: Kind) -> None:
+    assert GatewayReport.from_dict(one.as_dict()) == one
+    begun = replace(renewal(kind), before=(Baseline.of(one), Baseline.of(facts(B))))
+    assert Renewal.from_dict(begun.as_dict()) == begun
+    assert Renewal.from_dict(begun.ended("later").as_dict()).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
     assert begun.is_newer_than(None)
 
@@ -224,7 +226,7 @@ _json = st.recursive(
 
 @given(st.data())
 def test_anything_else_is_refused(data: st.DataObject) -> None:
-    for read, whole in ((GatewayFacts.from_dict, facts(A).as_dict()), (Guide.from_dict, guide().as_dict())):
+    for read, whole in ((GatewayReport.from_dict, facts(A).as_dict()), (Renewal.from_dict, renewal().as_dict())):
         key = data.draw(st.sampled_from(sorted(whole)))
         mangled = {**whole, key: data.draw(_json)}
         try:
@@ -233,12 +235,12 @@ def test_anything_else_is_refused(data: st.DataObject) -> None:
             continue
         assert read(found.as_dict()) == found  # what is taken is of our own form
     for nonsense in (None, [], "x", 7, {}, {"certificate": 7}, {"before": [1, 2]}):
-        for read in (GatewayFacts.from_dict, Guide.from_dict):
+        for read in (GatewayReport.from_dict, Renewal.from_dict):
             with pytest.raises(ValueError):
                 read(nonsense)
 
 
 def test_two_guides_that_were_begun_at_once_are_told_apart_alike() -> None:
-    one = guide()
-    other = replace(guide(), by="gateway-b")
+    one = renewal()
+    other = replace(renewal(), by="gateway-b")
     assert one.is_newer_than(other) != other.is_newer_than(one)

@@ -1,0 +1,33 @@
+"""The request with which both gateways exchange their reports and their latest renewal."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Self, TypedDict
+
+from ..core.rpc.request import PeerRequest
+from ..sentence import restored, with_keys
+from ..values import Json
+from .steps import GatewayReport, Renewal
+
+LatestRenewal = Annotated[Renewal, Renewal.from_dict] | None
+
+
+class ReportReply(TypedDict):
+    facts: GatewayReport
+    guide: LatestRenewal
+
+
+class ExchangeReports(PeerRequest[ReportReply], name="renewal", timeout_s=3.0):
+    """With ``look``, the receiver reads its certificate before it replies. The texts stay translatable."""
+
+    look: bool = False
+    facts: GatewayReport
+    guide: LatestRenewal
+
+    def to_json(self) -> Json:
+        return dict(with_keys(super().to_json()))
+
+    @classmethod
+    def from_json(cls, data: Mapping[str, object]) -> Self:
+        return super().from_json(restored(data, data.get("sentences")))

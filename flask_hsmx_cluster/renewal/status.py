@@ -1,0 +1,101 @@
+"""Builds the status of certificates, versions and a renewal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ..errors import Finding
+from ..linux.clock import boot_time_s
+from .api import BaselineStatus, CertificateStatus, GatewayStatus, RenewalStatus
+from .certificate import Certificate
+from .steps import Baseline, GatewayReport, Progress, Renewal
+
+
+def build_status(
+    renewal: Renewal | None,
+    progress: Progress | None,
+    findings: Iterable[Finding],
+    reports: Mapping[str, GatewayReport],
+    reported_at: Mapping[str, float],
+    active_id: str | None,
+    own_id: str,
+    now: float,
+) -> RenewalStatus:
+    """Return the status.
+
+    :param renewal: the latest one, which may have ended.
+    :param progress: None if no renewal is under way.
+    :param reported_at: the boot time of each report, by node id.
+    :param now: s since 1970.
+    """
+    running = renewal if progress else None
+    baselines = {baseline.node_id: baseline for baseline in running.before} if running else {}
+    names = {report.node_id: report.name for report in reports.values()}
+    names |= {baseline.node_id: baseline.name for baseline in renewal.before} if renewal else {}
+    checks = [finding.as_dict() for finding in findings]
+    is_blocked = any(check["blocking"] for check in checks)
+
+    gateways = []
+    for node_id in sorted(dict.fromkeys([*baselines, *reports]), key=lambda node_id: node_id != own_id):
+        gateway: GatewayStatus = {
+            "node": node_id,
+            "name": names[node_id],
+            "own": node_id == own_id,
+            "role": _role_of(node_id, active_id),
+            "renewed": progress is not None and node_id in progress.renewed,
+            "before": _describe_baseline(baselines[node_id]) if node_id in baselines else None,
+            "known": node_id in reports,
+        }
+        if node_id in reports:
+            _add_report(gateway, reports[node_id], reported_at.get(node_id), now)
+        gateways.append(gateway)
+
+    return {
+        "kind": running.kind if running else None,
+        "began_at": running.began_at if running else "",
+        "by": running.by if running else "",
+        "ended_at": renewal.ended_at if renewal else "",
+        "first": names[progress.first] if progress else "",
+        "finished": progress is not None and progress.finished,
+        "steps": [
+            {"key": step.key, "node": step.node_id, "name": names[step.node_id], "state": step.state, "note": step.note}
+            for step in (progress.steps if progress else ())
+        ],
+        "may_fail_over": progress is not None and progress.fails_over_now and not is_blocked,
+        "checks": checks,
+        "gateways": gateways,
+    }
+
+
+def _role_of(node_id: str, active_id: str | None) -> str:
+    if active_id is None:
+        return "unknown"
+    return "active" if node_id == active_id else "passive"
+
+
+def _describe_baseline(baseline: Baseline) -> BaselineStatus:
+    return {
+        "fingerprint": baseline.fingerprint,
+        "not_after": baseline.not_after,
+        "firmware": baseline.firmware,
+        "version": baseline.version,
+    }
+
+
+def _add_report(gateway: GatewayStatus, report: GatewayReport, reported_at: float | None, now: float) -> None:
+    gateway["age_s"] = None if reported_at is None or reported_at < 0 else round(boot_time_s() - reported_at, 1)
+    gateway["https"] = report.https
+    gateway["problem"] = report.problem
+    gateway["certificate"] = _describe_certificate(report.certificate, now) if report.certificate else None
+    gateway["firmware"] = report.firmware
+    gateway["version"] = report.version
+    gateway["protocol"] = report.protocol
+
+
+def _describe_certificate(certificate: Certificate, now: float) -> CertificateStatus:
+    return {
+        **certificate.as_dict(),
+        "days_left": certificate.days_left(now),
+        "validity": certificate.validity(now),
+        "severity": certificate.severity(now),
+    }
