@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.events import EventJson
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest, WebRequest
 from ..core.rpc.schema import Description
+from ..sentence import Sentence
 from ..values import between, matches, named, one_of
 from .config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 
@@ -188,3 +190,6 @@ class GetSupportPart(ControlRequest[SupportPart], name="support_part", changes=T
 
 class GetSupportFile(WebRequest[SupportFile], name="support", changes=True, rest="GET support"):
     """One file for support, from both gateways."""
+
+
+EVENTS_TOPIC = Topic("events", Sentence("Show the events"), view="events")

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest
+from ..sentence import Sentence
 from ..values import max_length
 
 
@@ -43,3 +45,8 @@ class SendTestMessage(
     """Send a test message."""
 
     name: Annotated[str, max_length(32)]
+
+
+NOTIFICATIONS_TOPIC = Topic(
+    "notifications", Sentence("Check the notifications"), view="notifications", alarms=("notify",)
+)

@@ -8,26 +8,32 @@ from ..firewall.manager import FirewallManager
 from ..networks.manager import NetworksManager
 from ..preflight.runner import LocalPreflight
 from ..replication.manager import ReplicationManager
+from .create import CreateHandler
 from .invitation import Creator
-from .join import Joining
-from .leave import Leaving
-from .manager import MembershipChanges
+from .join import JoinManager
+from .leave import LeaveHandler
 from .path_mtu import PathMtu
 
 
 def register(agent: Agent) -> None:
     cluster = agent.cluster
+    store = agent.store
+    heartbeat = agent.heartbeat
+    config = agent.config
     replication = agent.find(ReplicationManager)
-    path_mtu = agent.add(PathMtu(cluster, agent.rpc, agent.wake))
-    preflight = LocalPreflight(
-        cluster,
-        agent.get(FirewallManager),
-        path_mtu,
-        replication,
-        agent.find(ArbiterManager),
-        agent.get(NetworksManager),
+    firewall = agent.get(FirewallManager)
+    arbiter = agent.find(ArbiterManager)
+    networks = agent.get(NetworksManager)
+
+    path_mtu = agent.add(PathMtu(cluster, heartbeat, config, agent.rpc, agent.wake))
+    preflight = agent.add(
+        LocalPreflight(cluster, heartbeat, config, firewall, path_mtu, replication, arbiter, networks)
     )
-    creator = agent.add(Creator(cluster, agent.rpc, replication))
-    joining = agent.add(Joining(cluster, agent.rpc, agent.post, replication))
-    leaving = agent.add(Leaving(cluster, agent.rpc, creator, agent.failover.hand_over))
-    agent.add(MembershipChanges(cluster, preflight, creator, joining, leaving, path_mtu, replication, agent.managers))
+    invitations = agent.add(Creator(cluster, store, heartbeat, config, replication))
+    agent.add(CreateHandler(cluster, store, config, preflight, invitations, replication))
+    agent.add(JoinManager(cluster, store, heartbeat, config, agent.rpc, agent.post, path_mtu, replication))
+    agent.add(
+        LeaveHandler(
+            cluster, store, heartbeat, config, agent.rpc, invitations, agent.managers, agent.failover.hand_over
+        )
+    )

@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.node.api import RelayedMessage
 from ..core.rpc.client import MAX_LINE
 from ..core.rpc.request import Arguments, ControlRequest
 from ..core.rpc.schema import Description
 from ..core.settings.json_form import LinkEndJson, SettingsArgument, SettingsJson, read_object
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..settings.api import SAVED
 from ..values import max_length, named
 
@@ -141,3 +143,11 @@ class RelayPairingMessage(ControlRequest[RelayedMessage], name="pair", timeout_s
     """Hand over a pairing message that the web app has received."""
 
     message: Annotated[str, max_length(MAX_LINE)]
+
+
+CREATE_TOPIC = Topic("create", Sentence("Create a cluster"), view="create_page")
+PAIR_TOPIC = Topic("pair", Sentence("Show a pairing code"), view="pairing_code")
+REPLACE_TOPIC = Topic("replace", Sentence("Replace %(name)s …", name=""), view="replace_page")
+LEAVE_TOPIC = Topic(
+    "leave", Sentence("Leave the cluster …"), view="leave_page", alarms=("replaced", "terms", "foreign_machine")
+)

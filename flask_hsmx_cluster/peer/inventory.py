@@ -14,11 +14,12 @@ from ..replication.manager import ReplicationManager
 from ..replication.preflight import listed
 from ..replication.scope import MAX_TABLES
 from ..sentence import Sentence, joined
-from ..values import Json, Text, between, max_length, read
+from ..values import Text, between, max_length, read
+from .api import InventorySummary
 
 _Count = Annotated[int, between(0, 2**62)]
 _RowCounts = Annotated[dict[Text, _Count], max_length(MAX_TABLES)]
-_OTHER_WAY = Sentence(
+_REVERSE_REMEDY = Sentence(
     "To keep this gateway's data in use, do not join. Let the other gateway leave its cluster, create the cluster "
     "here, and join from there."
 )
@@ -36,8 +37,7 @@ class Inventory:
     files: _Count | None = None
     database_bytes: _Count | None = None
 
-    def summary(self, name: str) -> Json:
-        """Return the form of the verb ``join_preview``."""
+    def summarize(self, name: str) -> InventorySummary:
         return {
             "name": name,
             "rows": None if self.rows is None else sum(self.rows.values()),
@@ -47,12 +47,12 @@ class Inventory:
         }
 
 
-def take(config: AgentConfig, data: ReplicationManager | None) -> Inventory:
+def count_shared_data(config: AgentConfig, replication: ReplicationManager | None) -> Inventory:
     """Count this gateway's shared rows and files."""
     rows = None
-    if data is not None:
+    if replication is not None:
         with suppress(ClusterError, ValueError):  # the checks of the join name the cause
-            rows = read(_RowCounts | None, data.count_rows())
+            rows = read(_RowCounts | None, replication.count_rows())
     return Inventory(rows, count_files(config))
 
 
@@ -61,10 +61,12 @@ def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator
     texts = []
     if own.rows is not None and peer.rows is not None:
         # By table, because a long log on the other gateway would hide this gateway's vouchers.
-        if fuller := [table for table, count in own.rows.items() if count > peer.rows.get(table, 0)]:
+        if larger_tables := [table for table, count in own.rows.items() if count > peer.rows.get(table, 0)]:
             texts.append(
                 Sentence(
-                    "This gateway has more rows than %(peer)s in %(tables)s.", peer=peer_name, tables=listed(fuller)
+                    "This gateway has more rows than %(peer)s in %(tables)s.",
+                    peer=peer_name,
+                    tables=listed(larger_tables),
                 )
             )
     elif _exceeds(own.database_bytes, peer.database_bytes):
@@ -72,7 +74,7 @@ def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator
     if _exceeds(own.files, peer.files):
         texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
     if texts:
-        yield Finding("joiner_has_more", joined(texts), _OTHER_WAY, blocking=False)
+        yield Finding("joiner_has_more", joined(texts), _REVERSE_REMEDY, blocking=False)
     if (own.rows is None) != (peer.rows is None) and None in (own.database_bytes, peer.database_bytes):
         yield Finding(
             "rows_unknown",

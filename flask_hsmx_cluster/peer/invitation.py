@@ -1,133 +1,55 @@
-"""Forming a cluster, on the gateway that shows the pairing code. :mod:`.join` is the counterpart.
-
-::
-
-    joiner                                   creator
-    introduce  facts, ends         ->        facts, settings
-    survey     own database        ->        its database; where both look different, `layouts` asks for more
-    echo       token               ->        (both send and listen on every link)
-    echo_result                    ->        which links were heard
-    propose                        ->        checks itself, prepares; cluster keys and the signed settings
-    (stores what was agreed)
-    commit     digest              ->        puts the settings in force
-    (puts the settings in force)
-
-A preview is a conversation of its own: ``introduce``, then ``inventory``. It does not use the code up.
-
-Before ``commit``, the only change is a prepared revision, which is dropped automatically. If the reply to ``commit`` is
-lost, the joiner repeats it. It then keeps asking with the cluster key, even after a restart:
-:meth:`.join.Joining.finish`.
-"""
+"""Joining a cluster, on the gateway that shows the pairing code. :mod:`.join` is the counterpart."""
 
 from __future__ import annotations
 
 import json
 import logging
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from ipaddress import ip_interface
-from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.store.store import PairingState, PeerInfo
+from ..agent.config import AgentConfig
+from ..agent.manager import Manager
+from ..agent.scheduler import Periodic
+from ..agent.store.store import NodeStore, PairingState, PeerInfo
+from ..core.health.status import provides
+from ..core.node.api import RelayedMessage
+from ..core.node.handlers import answer_relayed
 from ..core.rpc.client import read_json
+from ..core.rpc.dispatch import Dispatcher, handles
+from ..core.settings.json_form import read_object
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
-from ..interfaces import config as interfaces_config
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s, wall_time
 from ..preflight import checks
 from ..preflight import ports as preflight_ports
-from ..preflight.checks import EchoWindow, Facts, Report
+from ..preflight.checks import EchoWindow
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
 from ..replication.preflight import DatabaseFacts, GatewayData
 from ..sentence import Sentence, with_keys
 from ..settings import revisions
-from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
+from ..settings.model import Node, Settings, to_dict
+from ..settings.preflight import Facts, Report
 from ..settings.revisions import RevisionState
-from ..values import Json, write
-from . import inventory, pairing
+from ..values import write
+from . import api, inventory, pairing, pairing_api, peer_api
+from .nodes import Ends, with_node
+from .nodes import without_node as without  # noqa: F401
 from .own_facts import describe_self
-from .rpc import NOT_UNDERSTOOD, PeerRPC, routes_between
+from .pairing_api import PairingRequest
+from .rpc import NOT_UNDERSTOOD, routes_between
 
 log = logging.getLogger(__name__)
 
 #: How long a pairing message waits for another one, s.
-PAIRING_LOCK_S = 5.0
-
-LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
-
-Ends = Mapping[LinkKind, LinkEnd]
-
-
-def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
-    """Return the ends of links from their dict form.
-
-    :raises ChecksFailed: they are malformed; the finding names the field.
-    """
-    if not isinstance(data, dict) or not set(data) <= set(LINK_KINDS):
-        raise ChecksFailed(
-            [
-                Finding(
-                    "malformed",
-                    Sentence("The links' interfaces and addresses are invalid."),
-                    Sentence("Give an interface and an address for each link: sync, backup, service."),
-                )
-            ]
-        )
-    ends: dict[LinkKind, LinkEnd] = {}
-    for kind in LINK_KINDS:
-        end = data.get(kind)
-        if end is None:
-            continue
-        try:
-            port = end["port"]
-            address = ip_interface(end["address"])
-            if not isinstance(port, str) or len(port) > 64 or not isinstance(end["address"], str):
-                raise ValueError("port")
-        except (KeyError, TypeError, ValueError):
-            raise ChecksFailed(
-                [
-                    Finding(
-                        "address",
-                        Sentence("The %(kind)s link's interface or address is invalid.", kind=kind),
-                        Sentence("Enter an interface and an address with prefix length, for example 192.0.2.10/24."),
-                        f"ends.{kind}.address",
-                    )
-                ],
-            ) from None
-        ends[kind] = LinkEnd(port, address)
-    return ends
-
-
-def with_joiner(settings: Settings, node: Node, ends: Ends) -> Settings:
-    """Return settings with a second gateway and its ends of the links in them."""
-    others = tuple(member for member in settings.nodes if member.node_id != node.node_id)
-    links = {link.kind: {key: end for key, end in link.ends.items() if key != node.node_id} for link in settings.links}
-    for kind, end in ends.items():
-        links.setdefault(kind, {})[node.node_id] = end
-    return replace(
-        settings,
-        nodes=(*others, node),
-        links=tuple(Link(kind, links[kind]) for kind in LINK_KINDS if kind in links),
-    )
-
-
-def without(settings: Settings, node_id: str) -> Settings:
-    """Return settings with a gateway, its ends of the links and its own addresses taken out."""
-    return replace(
-        settings,
-        nodes=tuple(node for node in settings.nodes if node.node_id != node_id),
-        links=tuple(
-            Link(link.kind, {key: end for key, end in link.ends.items() if key != node_id}) for link in settings.links
-        ),
-        interfaces=interfaces_config.without(settings.interfaces, node_id),
-        advanced=replace(settings.advanced, preferred="", preferred_delay_min=PREFERRED_DELAY_MIN[1]),
-    )
+LOCK_TIMEOUT_S = 5.0
+EXPIRY_INTERVAL_S = 60.0
 
 
 @dataclass
-class _Guest:
+class _Joiner:
     """The gateway that is joining.
 
     :param database: None until it has reported a database, or if it shares none.
@@ -135,26 +57,42 @@ class _Guest:
 
     facts: Facts
     ends: Ends
-    window: EchoWindow | None = None
+    echo_window: EchoWindow | None = None
     database: DatabaseFacts | None = None
 
 
-class Creator:
-    """The gateway that shows pairing codes and lets another one join.
+class Creator(Manager):
+    """Shows pairing codes, and answers the gateway that joins with one.
 
-    :param data: None if the database is never shared.
+    :param replication: None if the database is never shared.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, data: ReplicationManager | None = None) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        replication: ReplicationManager | None,
+    ) -> None:
         self._cluster = cluster
-        self._data = data
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
+        self._replication = replication
         self._lock = threading.Lock()
+        self._handlers = Dispatcher(PairingRequest, self)
         self._offerer: pairing.Offerer | None = None
-        self._guest: _Guest | None = None
-        self._window: EchoWindow | None = None
-        rpc.handle("joined", self._on_joined, strangers=True)
+        self._joiner: _Joiner | None = None
+        self._echo_window: EchoWindow | None = None
 
-    def new_code(self) -> Json:
+    def periodic_jobs(self) -> Periodic:
+        return {"expire the pairing code": (EXPIRY_INTERVAL_S, self.expire_code)}
+
+    # -- the code ---------------------------------------------------------------------------------------------
+
+    @handles(api.CreatePairingCode)
+    def create_pairing_code(self) -> api.PairingCode:
         """Return a new code, which invalidates the previous one.
 
         :raises RequestRefused: not in a cluster, or it has two gateways.
@@ -171,38 +109,45 @@ class Creator:
         code = pairing.new_code()
         state = PairingState(pairing.code_hash(code), boot_time_s() + pairing.LIFETIME_S)
         with self._lock:
-            self._cluster.store.set_pairing(state)
+            self._store.set_pairing(state)
             self._offerer = None
         return {"code": code, "expires_in_s": pairing.LIFETIME_S}
 
-    def status(self) -> Json | None:
-        """Return the state of the current code for the verb ``status``."""
-        state = self._cluster.store.pairing()
+    @provides(api.STATUS)
+    def get_status(self) -> api.PairingStatus | None:
+        state = self._store.pairing()
         left_s = state.expires_at_s - boot_time_s() if state else 0
         if state is None or left_s <= 0 or state.joiner:
             return None
         return {"expires_in_s": int(left_s)}
 
-    def expire(self) -> None:
+    def expire_code(self) -> None:
         """Delete an expired code and its keys; a periodic job."""
-        state = self._cluster.store.pairing()
+        state = self._store.pairing()
         if state is not None and boot_time_s() >= state.expires_at_s:
             with self._lock:
-                self._cluster.store.set_pairing(None)
-                self._offerer = self._guest = None
+                self._store.set_pairing(None)
+                self._offerer = None
+                self._joiner = None
+
+    # -- the encrypted channel --------------------------------------------------------------------------------
+
+    @handles(api.RelayPairingMessage)
+    def relay_pairing_message(self, request: api.RelayPairingMessage) -> RelayedMessage:
+        return answer_relayed(request.message, self.receive)
 
     def receive(self, data: bytes) -> bytes:
         """Return the answer to a message of the public pairing endpoint."""
-        if not self._lock.acquire(timeout=PAIRING_LOCK_S):
-            return pairing.busy()
+        if not self._lock.acquire(timeout=LOCK_TIMEOUT_S):
+            return pairing.refuse_as_busy()
         try:
             offerer = self._current_offerer()
-            return offerer.receive(data, boot_time_s(), self._handle) if offerer else pairing.refused()
+            return offerer.receive(data, boot_time_s(), self._dispatch) if offerer else pairing.refuse_without_code()
         finally:
             self._lock.release()
 
     def _current_offerer(self) -> pairing.Offerer | None:
-        state = self._cluster.store.pairing()
+        state = self._store.pairing()
         if state is None or self._cluster.revision_state() is None:
             self._offerer = None
         elif self._offerer is None:
@@ -216,7 +161,7 @@ class Creator:
         return self._offerer
 
     def _on_wrong_code(self) -> None:
-        self._cluster.store.record(
+        self._store.record(
             "pairing_attempt",
             "warning",
             Sentence("A wrong pairing code was sent to this gateway."),
@@ -226,208 +171,211 @@ class Creator:
             ],
         )
 
-    def _handle(self, joiner: str, payload: bytes) -> bytes:
+    def _dispatch(self, joiner_id: str, payload: bytes) -> bytes:
         """Answer a request of a joiner that knows the code; never raises."""
-        handlers = {
-            "introduce": self._introduce,
-            "inventory": self._inventory,
-            "survey": self._survey,
-            "layouts": self._layouts,
-            "echo": self._echo,
-            "echo_result": self._echo_result,
-            "propose": self._propose,
-            "commit": self._commit,
-            "abort": self._abort,
-        }
+        answer: dict[str, object]
         try:
-            data = read_json(payload)
-            result = handlers[data["verb"]](joiner, data["arguments"])
-            answer: Json = {"ok": True, "result": result}
+            request = self._read_request(payload)
+            request.note_sender(joiner_id)
+            answer = {"ok": True, "result": write(self._handlers.dispatch(request)) or {}}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
-            log.warning("A joining gateway sent an invalid request: %r", error)
-            refused = RequestRefused(NOT_UNDERSTOOD, Sentence("Update its firmware."))
-            answer = {"ok": False, "error": refused.as_dict()}
         except Exception:
             log.exception("A pairing step failed")
-            refused = RequestRefused(
+            refusal = RequestRefused(
                 Sentence("The other gateway could not complete the request."),
                 Sentence("For details, run `journalctl -u hsmx-cluster-agent` on the other gateway."),
             )
-            answer = {"ok": False, "error": refused.as_dict()}
+            answer = {"ok": False, "error": refusal.as_dict()}
         return json.dumps(with_keys(answer)).encode()
 
-    def _introduce(self, joiner: str, arguments: Json) -> Json:
-        facts = Facts.from_dict(arguments["facts"])
-        if facts.node_id != joiner:
-            raise ValueError("node id")
+    def _read_request(self, payload: bytes) -> PairingRequest[object]:
+        try:
+            message = read_json(payload)
+            return self._handlers.read(message["verb"], read_object(message["arguments"]))
+        except (ValueError, KeyError, TypeError, RequestRefused) as error:
+            raise _refuse_invalid(error) from None
+
+    # -- the requests of the joining gateway ------------------------------------------------------------------
+
+    @handles(pairing_api.Introduce)
+    def introduce(self, request: pairing_api.Introduce) -> pairing_api.Introduction:
+        facts = request.facts
+        joiner_id = request.sender
+        if facts.node_id != joiner_id:
+            raise _refuse_invalid(ValueError("node id"))
         revision_state = self._cluster.require_revision_state()
-        own = describe_self(self._cluster, self._cluster.heartbeat.ports())
-        if self._has_other(revision_state, joiner):
+        own = describe_self(self._cluster, self._heartbeat, self._config)
+        if self._has_another_peer(revision_state, joiner_id):
             raise ChecksFailed(list(checks.check_membership(False, own)))
         if facts.protocol < revision_state.applied.settings.protocol:  # it could not read the settings in the reply
             raise ChecksFailed(list(checks.check_versions(own, facts)))
-        self._guest = _Guest(facts, ends_from(arguments["ends"]))
-        member = any(node.node_id == joiner for node in revision_state.applied.settings.nodes)
+        self._joiner = _Joiner(facts, request.ends)
+        member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
         # A joiner that is already a member has lost a reply. It does not count as another gateway.
         own_facts = replace(own, in_cluster=False)
-        return {"facts": own_facts.to_dict(), "settings": to_dict(revision_state.applied.settings), "member": member}
+        return {"facts": own_facts, "settings": to_dict(revision_state.applied.settings), "member": member}
 
-    def _inventory(self, joiner: str, _arguments: Json) -> Json:
-        self._guest_of(joiner)
-        return dict(write(inventory.take(self._cluster.config, self._data)))
+    @handles(pairing_api.GetInventory)
+    def get_inventory(self, request: pairing_api.GetInventory) -> inventory.Inventory:
+        self._require_joiner(request.sender)
+        return inventory.count_shared_data(self._config, self._replication)
 
-    def _survey(self, joiner: str, arguments: Json) -> Json:
-        guest = self._guest_of(joiner)
-        reported = arguments["database"]
-        guest.database = None if reported is None else DatabaseFacts.from_dict(reported)
-        own = self._own_database(self._settings_with(guest)).database
-        return {"database": None if own is None else own.to_dict()}
+    @handles(pairing_api.SurveyDatabase)
+    def survey_database(self, request: pairing_api.SurveyDatabase) -> pairing_api.DatabaseSurvey:
+        joiner = self._require_joiner(request.sender)
+        joiner.database = request.database
+        return {"database": self._survey_own_database(self._settings_with(joiner)).database}
 
-    def _layouts(self, joiner: str, arguments: Json) -> Json:
-        self._guest_of(joiner)
-        names = [str(name) for name in arguments["names"]][: replication_preflight.MAX_LAYOUTS]
-        found = self._data.layouts(names) if self._data else {}
-        return {"layouts": [layout.to_dict() for layout in found.values()]}
+    @handles(pairing_api.GetLayouts)
+    def get_layouts(self, request: pairing_api.GetLayouts) -> pairing_api.TableLayouts:
+        self._require_joiner(request.sender)
+        names = request.names[: replication_preflight.MAX_LAYOUTS]
+        layouts = self._replication.layouts(names) if self._replication else {}
+        return {"layouts": [layout.to_dict() for layout in layouts.values()]}
 
-    def _own_database(self, settings: Settings) -> GatewayData:
-        found = self._data.survey(settings) if self._data else None
-        return GatewayData(
-            self._cluster.config.node_name, replication_preflight.identified(found, self._cluster.node_id)
-        )
+    def _survey_own_database(self, settings: Settings) -> GatewayData:
+        database = self._replication.survey(settings) if self._replication else None
+        return GatewayData(self._config.node_name, replication_preflight.identified(database, self._cluster.node_id))
 
-    def _echo(self, joiner: str, arguments: Json) -> Json:
-        guest = self._guest_of(joiner)
-        token = bytes.fromhex(arguments["token"])
-        if len(token) != 32:
-            raise ValueError("token")
+    @handles(pairing_api.StartEcho)
+    def start_echo(self, request: pairing_api.StartEcho) -> None:
+        joiner = self._require_joiner(request.sender)
         own_id = self._cluster.node_id
-        routes = routes_between(self._settings_with(guest), own_id, joiner)
-        if self._window is not None:
-            self._window.result()  # one at a time: each has threads and sockets
-        guest.window = self._window = EchoWindow(routes, self._cluster.config.heartbeat_port, token)
-        guest.window.open()
-        guest.window.start(2 * checks.ECHO_WINDOW_S)
-        return {}
+        routes = routes_between(self._settings_with(joiner), own_id, request.sender)
+        if self._echo_window is not None:
+            self._echo_window.result()  # one at a time: each has threads and sockets
+        self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
+        joiner.echo_window = self._echo_window
+        joiner.echo_window.open()
+        joiner.echo_window.start(2 * checks.ECHO_WINDOW_S)
 
-    def _echo_result(self, joiner: str, _arguments: Json) -> Json:
-        guest = self._guest_of(joiner)
-        heard = guest.window.result() if guest.window else []
+    @handles(pairing_api.GetEchoResult)
+    def get_echo_result(self, request: pairing_api.GetEchoResult) -> pairing_api.EchoResult:
+        joiner = self._require_joiner(request.sender)
+        heard = joiner.echo_window.result() if joiner.echo_window else []
         return {"heard": heard}
 
-    def _propose(self, joiner: str, _arguments: Json) -> Json:
-        guest = self._guest_of(joiner)
+    @handles(pairing_api.ProposeJoin)
+    def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
+        joiner = self._require_joiner(request.sender)
         cluster = self._cluster
-        settings = self._settings_with(guest)
-        ports = cluster.heartbeat.ports()
-        own = describe_self(cluster, ports)
+        settings = self._settings_with(joiner)
+        own = describe_self(cluster, self._heartbeat, self._config)
         report = Report()
-        report.add("settings", checks.check_settings(settings, own, guest.facts))
-        report.add("carrier", list(checks.check_carrier(settings, own.node_id, ports, joining=True)))
-        report.add("disk", list(checks.check_disk(cluster.config.state_dir)))
-        report.add("versions", list(checks.check_versions(own, guest.facts)))
-        report.add("port_names", list(checks.check_port_names(settings, own, guest.facts)))
-        routes = routes_between(settings, own.node_id, joiner)
-        report.add("http", list(checks.check_http(routes, guest.facts)))
-        report.add("database", list(self._check_database(guest, settings)))
+        report.add("settings", checks.check_settings(settings, own, joiner.facts))
+        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
+        report.add("disk", list(checks.check_disk(self._config.state_dir)))
+        report.add("versions", list(checks.check_versions(own, joiner.facts)))
+        report.add("port_names", list(checks.check_port_names(settings, own, joiner.facts)))
+        routes = routes_between(settings, own.node_id, request.sender)
+        report.add("http", list(checks.check_http(routes, joiner.facts)))
+        report.add("database", list(self._check_database(joiner, settings)))
         if report.blocking:
             raise ChecksFailed(report.findings)
-        for finding in preflight_ports.check_files(routes, own, guest.facts, cluster.config):
-            cluster.store.record("preflight", "warning", finding.text, [finding.remedy])
+        for finding in preflight_ports.check_files(routes, own, joiner.facts, self._config):
+            self._store.record("preflight", "warning", finding.text, [finding.remedy])
         with cluster.change(), cluster.state_lock:
             revision_state = cluster.require_revision_state()
             if revision_state.applied.settings == settings:
                 revision = revision_state.applied
                 lineage = revision_state.lineage
             else:
-                name = cluster.config.node_name
+                name = self._config.node_name
                 key = cluster.signing_key()
                 drafted = revisions.draft(revision_state, settings, own.node_id, name, wall_time(), key)
                 prepared = revisions.prepare(revision_state, drafted)
-                cluster.store.save_revision_state(prepared)
+                self._store.save_revision_state(prepared)
                 revision = drafted
                 lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
         return {
             "revision": revision.to_dict(),
             "lineage": list(lineage),
-            "keys": write(cluster.store.keys()),
-            "retired_keys": write(cluster.store.retired_keys()),
-            "facts": cluster.own_info().__dict__,
+            "keys": self._store.keys(),
+            "retired_keys": self._store.retired_keys(),
+            "facts": cluster.own_info(),
         }
 
-    def _check_database(self, guest: _Guest, settings: Settings) -> Iterator[Finding]:
+    def _check_database(self, joiner: _Joiner, settings: Settings) -> Iterator[Finding]:
         """Repeat the joiner's database checks, and check that its database is reachable."""
-        own = self._own_database(settings)
-        other = GatewayData(guest.facts.name, guest.database)
+        own = self._survey_own_database(settings)
+        other = GatewayData(joiner.facts.name, joiner.database)
         yield from replication_preflight.check_own(own)
         yield from replication_preflight.check_both(joiner=other, creator=own)
-        if own.database is not None and guest.database is not None:
-            routes = routes_between(settings, self._cluster.node_id, guest.facts.node_id)
-            yield from replication_preflight.check_port(routes, guest.database.port, guest.facts.name)
+        if own.database is not None and joiner.database is not None:
+            routes = routes_between(settings, self._cluster.node_id, joiner.facts.node_id)
+            yield from replication_preflight.check_port(routes, joiner.database.port, joiner.facts.name)
 
-    def _commit(self, joiner: str, arguments: Json) -> Json:
-        guest = self._guest_of(joiner)
+    @handles(pairing_api.CommitJoin)
+    def commit_join(self, request: pairing_api.CommitJoin) -> pairing_api.CommitResult:
+        joiner = self._require_joiner(request.sender)
         cluster = self._cluster
-        digest = str(arguments["digest"])
-        facts = guest.facts
+        joiner_id = request.sender
+        digest = request.digest
+        facts = joiner.facts
         with cluster.change(), cluster.state_lock:
             revision_state = cluster.require_revision_state()
             if revision_state.applied.digest != digest:
-                former_peer = cluster.store.peer()
+                former_peer = self._store.peer()
                 applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
-                cluster.store.set_peer(
-                    PeerInfo(joiner, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
+                self._store.set_peer(
+                    PeerInfo(joiner_id, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
                 )
                 try:
                     cluster.apply_settings(applied)
                 except BaseException:
-                    cluster.store.set_peer(former_peer)
-                    cluster.store.save_revision_state(revisions.abort(revision_state, digest))
+                    self._store.set_peer(former_peer)
+                    self._store.save_revision_state(revisions.abort(revision_state, digest))
                     raise
-                cluster.store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
-            self._use_up_code(joiner)
+                self._store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
+            self._reserve_code_for(joiner_id)
         return {"done": True}
 
-    def _abort(self, joiner: str, _arguments: Json) -> Json:
-        self._guest_of(joiner)
+    @handles(pairing_api.AbortJoin)
+    def abort_join(self, request: pairing_api.AbortJoin) -> None:
+        self._require_joiner(request.sender)
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            self._cluster.store.save_revision_state(revisions.drop_prepared(revision_state, self._cluster.node_id))
-        self._guest = None
-        return {}
+            self._store.save_revision_state(revisions.drop_prepared(revision_state, self._cluster.node_id))
+        self._joiner = None
 
-    def _on_joined(self, _sender: str, arguments: Json) -> Json:
+    @handles(peer_api.ConfirmJoin)
+    def confirm_join(self, request: peer_api.ConfirmJoin) -> peer_api.JoinConfirmation:
         """Answer a joiner that lost the reply to its commit. A *no* is final: it drops the prepared revision."""
-        digest = str(arguments.get("digest"))
+        digest = request.digest
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
             if revision_state.knows(digest):
                 return {"member": True}
-            self._cluster.store.save_revision_state(revisions.abort(revision_state, digest))
+            self._store.save_revision_state(revisions.abort(revision_state, digest))
         return {"member": False}
 
-    def _use_up_code(self, joiner: str) -> None:
+    def _reserve_code_for(self, joiner_id: str) -> None:
         """Only this joiner may use the code from now on, to recover a lost answer."""
-        state = self._cluster.store.pairing()
+        state = self._store.pairing()
         if state is not None and not state.joiner:
-            self._cluster.store.set_pairing(replace(state, joiner=joiner))
+            self._store.set_pairing(replace(state, joiner_id=joiner_id))
         if self._offerer is not None:
-            self._offerer.joiner = joiner
+            self._offerer.joiner = joiner_id
 
-    def _guest_of(self, joiner: str) -> _Guest:
-        if self._guest is None or self._guest.facts.node_id != joiner:
+    def _require_joiner(self, joiner_id: str) -> _Joiner:
+        if self._joiner is None or self._joiner.facts.node_id != joiner_id:
             raise RequestRefused(
                 Sentence("Another gateway has started to join in the meantime."),
                 Sentence("Join again from the gateway that you want in the cluster."),
             )
-        return self._guest
+        return self._joiner
 
-    def _settings_with(self, guest: _Guest) -> Settings:
-        settings = self._cluster.require_revision_state().applied.settings
-        return with_joiner(settings, Node(guest.facts.node_id, guest.facts.name), guest.ends)
+    def _settings_with(self, joiner: _Joiner) -> Settings:
+        settings = self._cluster.require_settings()
+        return with_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
 
     @staticmethod
-    def _has_other(revision_state: RevisionState, joiner: str) -> bool:
+    def _has_another_peer(revision_state: RevisionState, joiner_id: str) -> bool:
         nodes = revision_state.applied.settings.nodes
-        return len(nodes) == 2 and all(node.node_id != joiner for node in nodes)
+        return len(nodes) == 2 and all(node.node_id != joiner_id for node in nodes)
+
+
+def _refuse_invalid(error: Exception) -> RequestRefused:
+    log.warning("A joining gateway sent an invalid request: %r", error)
+    return RequestRefused(NOT_UNDERSTOOD, Sentence("Update its firmware."))

@@ -1,41 +1,70 @@
-"""Leaving a cluster, going on alone when the peer has left, and replacing one that is dead."""
+"""Leaving a cluster, continuing alone when the peer has left, and replacing one that is dead."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from ..agent.cluster import Cluster, new_key
+from ..agent.config import AgentConfig
+from ..agent.manager import Manager
+from ..agent.store.store import NodeStore
+from ..core.node.api import Ping
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import wall_time
 from ..sentence import Sentence
 from ..settings import revisions
 from ..settings.revisions import RevisionState
-from .invitation import Creator, without
+from . import api, peer_api
+from .invitation import Creator
+from .nodes import without_node
 from .rpc import PeerRPC, Recipient
 
 log = logging.getLogger(__name__)
 
 #: Timeout of the probe for a virtual IP, s.
-PROBE_S = 0.3
+PROBE_TIMEOUT_S = 0.3
 
 
-class Leaving:
+class LeaveHandler:
     """Takes a gateway out of the cluster.
 
-    :param creator: shows pairing codes.
+    :param managers: all managers of the agent.
     :param hand_over: hands the role over to the peer, or raises.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, creator: Creator, hand_over: Callable[[], object]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        invitations: Creator,
+        managers: Sequence[Manager],
+        hand_over: Callable[[], object],
+    ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
-        self._creator = creator
+        self._invitations = invitations
+        self._managers = managers
         self._hand_over = hand_over
-        rpc.handle("left", self._on_left)
 
-    def leave(self, force: bool = False) -> dict[str, Any]:
+    @handles(api.LeaveCluster)
+    def leave_cluster(self, request: api.LeaveCluster) -> api.LeaveResult:
+        result = self._leave(request.force)
+        for manager in self._managers:
+            with suppress(ClusterError, OSError):  # its job tries again
+                manager.notice_leave()
+        return result
+
+    def _leave(self, force: bool) -> api.LeaveResult:
         """Leave the cluster and notify the peer, which continues alone. With ``force``, it may be unreachable.
 
         The peer is notified last because it then changes the key: a gateway that restarted with the old key would
@@ -45,10 +74,10 @@ class Leaving:
         """
         cluster = self._cluster
         with cluster.change():
-            if not cluster.foreign and cluster.store.joining() is not None:
-                return self._give_up_joining(force)
+            if not cluster.foreign and self._store.joining() is not None:
+                return self._cancel_join(force)
             alone = cluster.replaced or not cluster.has_peer(cluster.require_revision_state())
-            other = None if alone else self._take_leave(force)
+            recipient = None if alone else self._prepare_leave(force)
             try:
                 with cluster.state_lock:
                     cluster.dissolve()
@@ -56,8 +85,8 @@ class Leaving:
                 raise RequestRefused(
                     Sentence("This gateway could not leave: %(why)s", why=error.message), error.remedy
                 ) from None
-            informed = other is not None and self._tell(other)
-            cluster.store.record(
+            informed = recipient is not None and self._notify_peer(recipient)
+            self._store.record(
                 "left",
                 "info",
                 Sentence("This gateway has left the cluster."),
@@ -65,7 +94,7 @@ class Leaving:
             )
             return {"left": True, "peer_informed": informed}
 
-    def _give_up_joining(self, force: bool) -> dict[str, Any]:
+    def _cancel_join(self, force: bool) -> api.LeaveResult:
         if not force:
             raise RequestRefused(
                 Sentence("This gateway has not joined yet. It is waiting for the other gateway's final confirmation."),
@@ -74,17 +103,17 @@ class Leaving:
                     "run `flask cluster leave --force`."
                 ),
             )
-        self._cluster.store.forget_cluster()
-        self._cluster.store.record("left", "info", Sentence("Joining the cluster was cancelled."))
+        self._store.forget_cluster()
+        self._store.record("left", "info", Sentence("Joining the cluster was cancelled."))
         return {"left": True, "peer_informed": False}
 
-    def _take_leave(self, force: bool) -> Recipient | None:
+    def _prepare_leave(self, force: bool) -> Recipient | None:
         """Hand the role over. Return the peer, or None if it is unreachable."""
-        other = self._rpc.peer()
+        recipient = self._rpc.peer()
         try:
-            self._rpc.ask("hello", timeout_s=3.0, target=other)
+            self._rpc.send(Ping(), timeout_s=3.0, to=recipient)
         except Replaced:
-            return None  # it goes on alone already
+            return None  # it has removed this gateway already
         except ClusterError as error:
             if force:
                 return None
@@ -108,41 +137,42 @@ class Leaving:
                         Sentence("The other gateway cannot take over: %(why)s", why=error.message),
                         Sentence("Fix the problem, or force this gateway to leave."),
                     ) from None
-        return other
+        return recipient
 
-    def _tell(self, other: Recipient) -> bool:
+    def _notify_peer(self, recipient: Recipient) -> bool:
         """Tell the peer that this one has left; return whether it knows."""
         try:
-            self._rpc.ask("left", target=other)
+            self._rpc.send(peer_api.AnnounceLeave(), to=recipient)
         except ClusterError as error:
             log.warning("The other gateway was not notified that this gateway has left: %s", error.message)
             return False
         return True
 
-    def _on_left(self, sender: str, _arguments: dict[str, Any]) -> dict[str, Any]:
-        name = self._go_on_alone(sender)
-        self._cluster.store.record("left", "info", Sentence("%(name)s has left the cluster.", name=name))
-        return {}
+    @handles(peer_api.AnnounceLeave)
+    def announce_leave(self, request: peer_api.AnnounceLeave) -> None:
+        name = self._remove_peer(request.sender)
+        self._store.record("left", "info", Sentence("%(name)s has left the cluster.", name=name))
 
-    def replace(self) -> dict[str, Any]:
+    @handles(api.ReplacePeer)
+    def replace_peer(self) -> api.ReplaceResult:
         """Forget the peer, which is dead, and return a pairing code for the one that takes its place.
 
         :raises RequestRefused: there is no other gateway, or it shows a sign of life.
         """
         cluster = self._cluster
         with cluster.change():
-            peer = cluster.require_revision_state().applied.settings.peer_of(cluster.node_id)
+            peer = cluster.require_settings().peer_of(cluster.node_id)
             if peer is None:
                 raise RequestRefused(
                     Sentence("There is no other gateway in the cluster."), Sentence("Show a pairing code instead.")
                 )
-            if sign := self._sign_of_life():
+            if sign := self._find_sign_of_life():
                 raise RequestRefused(
                     Sentence("%(name)s is still running: %(sign)s.", name=peer.name, sign=sign),
                     Sentence("Switch it off first, or let it leave the cluster."),
                 )
-            self._go_on_alone(peer.node_id)
-            cluster.store.record(
+            self._remove_peer(peer.node_id)
+            self._store.record(
                 "replaced",
                 "warning",
                 Sentence(
@@ -150,43 +180,44 @@ class Leaving:
                 ),
                 [Sentence("the cluster has a new key, so the removed gateway cannot rejoin automatically")],
             )
-            return {**self._creator.new_code(), "replaced": peer.name}
+            code = self._invitations.create_pairing_code()
+            return {"code": code["code"], "expires_in_s": code["expires_in_s"], "replaced": peer.name}
 
-    def _sign_of_life(self) -> str:
+    def _find_sign_of_life(self) -> str:
         """Return evidence that the peer is alive; empty if there is none."""
         cluster = self._cluster
-        snapshot = cluster.heartbeat.snapshot()
-        heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
-        if heard or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
+        snapshot = self._heartbeat.snapshot()
+        live_paths = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
+        if live_paths or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
             return (
-                Sentence("its heartbeats arrive on %(heard)s", heard=heard[0])
-                if heard
+                Sentence("its heartbeats arrive on %(heard)s", heard=live_paths[0])
+                if live_paths
                 else Sentence("its heartbeats arrive")
             )
-        for vip in cluster.require_revision_state().applied.settings.virtual_ips:
+        for vip in cluster.require_settings().virtual_ips:
             address = str(vip.address.ip)
-            if cluster.heartbeat.probe_address(vip.port, address, PROBE_S):
+            if self._heartbeat.probe_address(vip.port, address, PROBE_TIMEOUT_S):
                 return Sentence("another machine answers at %(address)s", address=address)
         try:
-            self._rpc.ask("hello", timeout_s=2.0)
+            self._rpc.send(Ping(), timeout_s=2.0)
         except Replaced:
             pass  # that is an answer, too
         except ClusterError:
             return ""
         return Sentence("its agent answers")
 
-    def _go_on_alone(self, other: str) -> str:
-        """Go on without the peer, with a new key: it knows the old one. Return its name."""
+    def _remove_peer(self, peer_id: str) -> str:
+        """Remove the peer from the settings, and change the key, which it knows. Return its name."""
         cluster = self._cluster
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
-            gone = revision_state.applied.settings.peer_of(cluster.node_id)
-            key = new_key((*cluster.store.keys(), *cluster.store.retired_keys()))
-            settings = without(revision_state.applied.settings, other)
-            author = cluster.config.node_name
+            peer = revision_state.applied.settings.peer_of(cluster.node_id)
+            key = new_key((*self._store.keys(), *self._store.retired_keys()))
+            settings = without_node(revision_state.applied.settings, peer_id)
+            author = self._config.node_name
             revision = revisions.draft(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
-            cluster.store.set_peer(None)  # first: the key change must not be left half done
-            cluster.store.set_pairing(None)
+            self._store.set_peer(None)  # first: the key change must not be left half done
+            self._store.set_pairing(None)
             cluster.apply_settings(RevisionState(revision, lineage), keys=[key])
-        return gone.name if gone else Sentence("The other gateway")
+        return peer.name if peer else Sentence("The other gateway")

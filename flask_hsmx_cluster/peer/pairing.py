@@ -45,7 +45,7 @@ from ..sentence import Sentence
 LIFETIME_S = 600
 #: Maximum number of authenticated sessions. A joiner that starts over opens a new one.
 MAX_SESSIONS = 4
-#: Requests of one joiner.
+#: Maximum number of requests in one session.
 MAX_REQUESTS = 64
 
 _ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's: no I, L, O, U
@@ -106,7 +106,7 @@ _REFUSALS = {
 def new_code() -> str:
     """Return a one-time code of 95 random bits, ``XXXX-XXXX-XXXX-XXXX-XXXX``; its last character is a check."""
     values = [byte & 31 for byte in os.urandom(_CODE_CHARACTERS)]
-    text = "".join(_ALPHABET[value] for value in [*values, _check(values)])
+    text = "".join(_ALPHABET[value] for value in [*values, _check_value(values)])
     return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
 
 
@@ -126,19 +126,20 @@ def code_hash(code: str) -> bytes:
             Sentence("Enter the code again."),
         )
     if wrong := sorted(set(plain) - set(_ALPHABET)):
-        shown = wrong[0] if wrong[0].isprintable() else "?"
+        character = wrong[0] if wrong[0].isprintable() else "?"
         raise PairingFailed(
-            Sentence("A pairing code cannot contain %(shown)s.", shown=repr(shown)), Sentence("Enter the code again.")
+            Sentence("A pairing code cannot contain %(shown)s.", shown=repr(character)),
+            Sentence("Enter the code again."),
         )
     values = [_ALPHABET.index(character) for character in plain]
-    if _check(values[:-1]) != values[-1]:
+    if _check_value(values[:-1]) != values[-1]:
         raise PairingFailed(
             Sentence("The pairing code has a typing error."), Sentence("Compare it character by character.")
         )
     return hashlib.sha256(b"hsmx-cluster pairing code\0" + plain.encode()).digest()
 
 
-def _check(values: list[int]) -> int:
+def _check_value(values: list[int]) -> int:
     """Return the check value: a polynomial over GF(32), so that any one wrong or swapped character shows."""
     total = 0
     for value in values:
@@ -163,7 +164,7 @@ class _Channel:
         self._offerer_confirms = keys[32:64]
         self._to_offerer = ChaCha20Poly1305(keys[64:96])
         self._to_joiner = ChaCha20Poly1305(keys[96:])
-        self._running = salt
+        self._transcript_digest = salt
         self.count = 0
 
     def seal_request(self, payload: bytes) -> tuple[bytes, bytes]:
@@ -187,15 +188,15 @@ class _Channel:
         return payload
 
     def _seal(self, cipher: ChaCha20Poly1305, confirms: bytes, payload: bytes) -> tuple[bytes, bytes]:
-        confirmation = hmac.digest(confirms, self._running, "sha256")
-        ciphertext = cipher.encrypt(self._nonce(), payload, self._running + confirmation)
+        confirmation = hmac.digest(confirms, self._transcript_digest, "sha256")
+        ciphertext = cipher.encrypt(self._nonce(), payload, self._transcript_digest + confirmation)
         self._advance(confirmation, ciphertext)
         return confirmation, ciphertext
 
     def _open(self, cipher: ChaCha20Poly1305, confirms: bytes, confirmation: bytes, ciphertext: bytes) -> bytes:
-        if not hmac.compare_digest(confirmation, hmac.digest(confirms, self._running, "sha256")):
+        if not hmac.compare_digest(confirmation, hmac.digest(confirms, self._transcript_digest, "sha256")):
             raise _NotConfirmed
-        payload = cipher.decrypt(self._nonce(), ciphertext, self._running + confirmation)
+        payload = cipher.decrypt(self._nonce(), ciphertext, self._transcript_digest + confirmation)
         self._advance(confirmation, ciphertext)
         return payload
 
@@ -203,18 +204,18 @@ class _Channel:
         return self.count.to_bytes(12, "big")
 
     def _advance(self, confirmation: bytes, ciphertext: bytes) -> None:
-        self._running = hashlib.sha256(self._running + confirmation + ciphertext).digest()
+        self._transcript_digest = hashlib.sha256(self._transcript_digest + confirmation + ciphertext).digest()
 
 
 def _transcript(joiner: bytes, joiner_key: bytes, offerer: bytes, offerer_key: bytes) -> bytes:
     return b"hsmx-cluster pairing\0" + bytes([VERSION]) + joiner + joiner_key + offerer + offerer_key
 
 
-def _public(private: X25519PrivateKey) -> bytes:
+def _public_bytes(private: X25519PrivateKey) -> bytes:
     return private.public_key().public_bytes_raw()
 
 
-def _message(kind: int, body: bytes) -> bytes:
+def _build_message(kind: int, body: bytes) -> bytes:
     return _PREFIX.pack(_MAGIC, VERSION, kind) + body
 
 
@@ -241,7 +242,7 @@ class Offerer:
 
     :param node_id: this gateway.
     :param secret: the code's hash, see :func:`code_hash`.
-    :param expires_at_s: when the code dies, s on the clock of the ``now`` arguments.
+    :param expires_at_s: when the code expires, s on the clock of the ``now`` arguments.
     :param joiner: node id that has used the code already; nobody else may then.
     :param on_wrong_code: called for the first wrong code only, so that a flood cannot fill the disk.
     """
@@ -263,8 +264,8 @@ class Offerer:
         self.expires_at_s = expires_at_s
         self.joiner = joiner
 
-    def alive(self, now: float) -> bool:
-        """Whether the code is still good."""
+    def is_valid(self, now: float) -> bool:
+        """Return whether the code has not expired."""
         return now < self.expires_at_s
 
     def receive(self, data: bytes, now: float, handle: Callable[[str, bytes], bytes]) -> bytes:
@@ -275,12 +276,12 @@ class Offerer:
         """
         kind, body = _parse(data)
         if kind == _HELLO and len(body) == _HELLO_BODY.size:
-            if not self.alive(now):
-                return refused()
-            return _message(_OFFER, _HELLO_BODY.pack(self._id, _public(self._private)))
+            if not self.is_valid(now):
+                return refuse_without_code()
+            return _build_message(_OFFER, _HELLO_BODY.pack(self._id, _public_bytes(self._private)))
         if kind == _REQUEST and len(body) >= _REQUEST_BODY.size:
             return self._on_request(body, now, handle)
-        return _refused(_MALFORMED)
+        return _build_refusal(_MALFORMED)
 
     def _on_request(self, body: bytes, now: float, handle: Callable[[str, bytes], bytes]) -> bytes:
         joiner, public, count, confirmation = _REQUEST_BODY.unpack_from(body)
@@ -288,63 +289,63 @@ class Offerer:
         digest = hashlib.sha256(body).digest()
         if session is not None and session.last_request == digest:
             return session.last_answer  # its answer was lost: repeat it, carry out nothing
-        if not self.alive(now):
-            return refused()
+        if not self.is_valid(now):
+            return refuse_without_code()
         if (count != session.channel.count) if session else (count != 0):
-            return _refused(_MALFORMED)  # an old request, or one of a session that is no more
+            return _build_refusal(_MALFORMED)  # an old request, or one of a session that was dropped
         if count >= MAX_REQUESTS or joiner == self._id:
-            return _refused(_MALFORMED)
+            return _build_refusal(_MALFORMED)
         if session is None:
             try:
                 session = _Session(self._channel(joiner, public))
             except ValueError:
-                return _refused(_MALFORMED)  # a key of low order
+                return _build_refusal(_MALFORMED)  # a key of low order
         try:
             payload = session.channel.open_request(confirmation, body[_REQUEST_BODY.size :])
         except _NotConfirmed:
             # Only the first request of an exchange tries a code; garbage in a proven one does not.
-            return self._wrong_code() if count == 0 else _refused(_MALFORMED)
+            return self._refuse_wrong_code() if count == 0 else _build_refusal(_MALFORMED)
         except InvalidTag:
-            return _refused(_MALFORMED)
+            return _build_refusal(_MALFORMED)
         if self.joiner not in ("", joiner.hex()):
-            return _refused(_USED)
-        self._keep(joiner + public, session)
+            return _build_refusal(_USED)
+        self._store_session(joiner + public, session)
         answer = handle(joiner.hex(), payload)
         confirmation, ciphertext = session.channel.seal_answer(answer)
         sealed = _ANSWER_BODY.pack(count, confirmation) + ciphertext
         session.last_request = digest
-        session.last_answer = _message(_ANSWER, sealed)
+        session.last_answer = _build_message(_ANSWER, sealed)
         return session.last_answer
 
     def _channel(self, joiner: bytes, public: bytes) -> _Channel:
         shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
-        return _Channel(shared, self._secret, _transcript(joiner, public, self._id, _public(self._private)))
+        return _Channel(shared, self._secret, _transcript(joiner, public, self._id, _public_bytes(self._private)))
 
-    def _wrong_code(self) -> bytes:
+    def _refuse_wrong_code(self) -> bytes:
         if not self._wrong_code_reported:
             self._wrong_code_reported = True
             self._on_wrong_code()
-        return _refused(_WRONG_CODE)
+        return _build_refusal(_WRONG_CODE)
 
-    def _keep(self, key: bytes, session: _Session) -> None:
+    def _store_session(self, key: bytes, session: _Session) -> None:
         self._sessions[key] = session
         self._sessions.move_to_end(key)
         while len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
 
 
-def refused() -> bytes:
+def refuse_without_code() -> bytes:
     """Return the reply of a gateway without a valid code."""
-    return _refused(_CLOSED)
+    return _build_refusal(_CLOSED)
 
 
-def busy() -> bytes:
+def refuse_as_busy() -> bytes:
     """Return the answer of a gateway that is occupied with another joiner."""
-    return _refused(_BUSY)
+    return _build_refusal(_BUSY)
 
 
-def _refused(reason: int) -> bytes:
-    return _message(_REFUSED, bytes([reason]))
+def _build_refusal(reason: int) -> bytes:
+    return _build_message(_REFUSED, bytes([reason]))
 
 
 # -- the gateway on which the code is typed -------------------------------------------------------------------
@@ -371,16 +372,16 @@ class Joiner:
 
     def hello(self) -> bytes:
         """Return the first message."""
-        return _message(_HELLO, _HELLO_BODY.pack(self._id, _public(self._private)))
+        return _build_message(_HELLO, _HELLO_BODY.pack(self._id, _public_bytes(self._private)))
 
     def on_offer(self, data: bytes) -> None:
         """Take the offerer's key.
 
-        :raises PairingFailed: it refused, or what came is no offer.
+        :raises PairingFailed: it refused, or the message is no offer.
         """
         body = _expect(_OFFER, data)
         if len(body) != _HELLO_BODY.size:
-            raise _failed(_MALFORMED)
+            raise _error_for(_MALFORMED)
         peer, public = _HELLO_BODY.unpack(body)
         if peer == self._id:
             raise SameIdentity(
@@ -390,16 +391,18 @@ class Joiner:
         try:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
         except ValueError:
-            raise _failed(_MALFORMED) from None
-        self._channel = _Channel(shared, self._secret, _transcript(self._id, _public(self._private), peer, public))
+            raise _error_for(_MALFORMED) from None
+        self._channel = _Channel(
+            shared, self._secret, _transcript(self._id, _public_bytes(self._private), peer, public)
+        )
         self.peer_id = peer.hex()
 
     def request(self, payload: bytes) -> bytes:
         """Return the next request, sealed. If its answer is lost, send the same bytes again."""
         channel = self._established()
         confirmation, ciphertext = channel.seal_request(payload)
-        head = _REQUEST_BODY.pack(self._id, _public(self._private), channel.count, confirmation)
-        return _message(_REQUEST, head + ciphertext)
+        head = _REQUEST_BODY.pack(self._id, _public_bytes(self._private), channel.count, confirmation)
+        return _build_message(_REQUEST, head + ciphertext)
 
     def on_answer(self, data: bytes) -> bytes:
         """Return what the offerer answered.
@@ -409,7 +412,7 @@ class Joiner:
         channel = self._established()
         body = _expect(_ANSWER, data)
         if len(body) < _ANSWER_BODY.size:
-            raise _failed(_MALFORMED)
+            raise _error_for(_MALFORMED)
         _count, confirmation = _ANSWER_BODY.unpack_from(body)
         try:
             return channel.open_answer(confirmation, body[_ANSWER_BODY.size :])
@@ -426,10 +429,10 @@ class Joiner:
 
 
 def _expect(kind: int, data: bytes) -> bytes:
-    found, body = _parse(data)
-    if found == _REFUSED and len(body) == 1:
-        raise _failed(body[0])
-    if found != kind:
+    received_kind, body = _parse(data)
+    if received_kind == _REFUSED and len(body) == 1:
+        raise _error_for(body[0])
+    if received_kind != kind:
         raise PairingFailed(
             Sentence("The machine at this address is not a gateway that can be paired."),
             Sentence("Check the address and the TCP port of its web app."),
@@ -437,5 +440,5 @@ def _expect(kind: int, data: bytes) -> bytes:
     return body
 
 
-def _failed(reason: int) -> PairingFailed:
+def _error_for(reason: int) -> PairingFailed:
     return PairingFailed(*_REFUSALS.get(reason, _REFUSALS[_MALFORMED]))

@@ -15,27 +15,28 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Annotated, Any, NamedTuple
+from typing import NamedTuple
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
+from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
+from ..heartbeat.interface import HeartbeatService
 from ..sentence import Sentence, joined
-from ..values import between, read
-from .rpc import PeerRPC
+from .peer_api import MAX_MTU, MtuReadings, SendMtuProbes, SentProbes
+from .rpc import PeerRPC, UnreadableReply
 
 #: IEEE 802 local experimental EtherType 2. Heartbeats have the first, so their socket hears no probe.
 ETHERTYPE = 0x88B6
 #: Common MTUs of switches, tunnels and PPPoE, bytes. The last passes wherever a heartbeat does.
-SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
+PROBE_SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
 #: The probe that fills the MTU is sent this often: a lost packet is no black hole.
-COPIES = 4
-LARGEST = 65535
-_Size = Annotated[int, between(1, LARGEST)]
+FULL_SIZE_COPIES = 4
 #: Packets that a listener reads at most: a guest may flood it.
-MAX_READ = 256
+MAX_PACKETS_READ = 256
 _SIOCGIFMTU = 0x8921
 _IFREQ = struct.Struct("16si20x")
 #: Level, then the kernel's options MTU_DISCOVER and MTU.
@@ -44,17 +45,16 @@ _IPV6 = (socket.IPPROTO_IPV6, 23, 24)
 _DONT_FRAGMENT = 2
 JOB = "path MTU"
 INTERVAL_S = 30.0
-ASK_S = 4.0
 #: Probes may arrive this long after the answer that says that they were sent, s.
-LATE_S = 0.2
-#: A black hole is believed when this many rounds in a row agree on its size. Random loss does not.
-ROUNDS = 3
-_TOKEN = 16
+ARRIVAL_TIMEOUT_S = 0.2
+#: A black hole counts only if this many rounds in a row measure the same size. Random loss varies.
+CONFIRMING_ROUNDS = 3
+_TOKEN_BYTES = 16
 _CABLES = frozenset({"sync", "backup"})
 
 
 @dataclass(frozen=True)
-class OverUdp:
+class UdpProbe:
     """Probes to the heartbeat's UDP port, which firewalls let through.
 
     They come from another source port than heartbeats, so the heartbeat's connected socket hears none.
@@ -70,20 +70,20 @@ class OverUdp:
         return 48 if ":" in self.local else 28
 
     def send(self, token: bytes) -> int:
-        """Send the probes, and return the MTU. A router that has reported a smaller one is heeded."""
+        """Send the probes, and return the MTU. A router that has reported a smaller one lowers it."""
         level, discover, mtu_option = _IPV6 if ":" in self.local else _IPV4
-        with self._bound(0) as sender:
+        with self._bind_socket(0) as sender:
             sender.setsockopt(level, discover, _DONT_FRAGMENT)
             sender.connect((self.remote, self.udp_port))
-            return _send(sender, sender.getpeername(), token, sender.getsockopt(level, mtu_option), self.headers)
+            return _send_probes(sender, sender.getpeername(), token, sender.getsockopt(level, mtu_option), self.headers)
 
     @contextmanager
     def listener(self) -> Iterator[socket.socket]:
-        with self._bound(self.udp_port) as listener:
+        with self._bind_socket(self.udp_port) as listener:
             yield listener
 
     @contextmanager
-    def _bound(self, udp_port: int) -> Iterator[socket.socket]:
+    def _bind_socket(self, udp_port: int) -> Iterator[socket.socket]:
         with socket.socket(socket.AF_INET6 if ":" in self.local else socket.AF_INET, socket.SOCK_DGRAM) as bound:
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(udp_port))
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.port.encode() + b"\0")
@@ -92,7 +92,7 @@ class OverUdp:
 
 
 @dataclass(frozen=True)
-class OverEthernet:
+class EthernetProbe:
     """Probes to the other gateway's MAC, on a port that needs no address."""
 
     port: str
@@ -104,7 +104,7 @@ class OverEthernet:
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as sender:
             _, mtu = _IFREQ.unpack(fcntl.ioctl(sender, _SIOCGIFMTU, _IFREQ.pack(self.port.encode(), 0)))
             to = (self.port, ETHERTYPE, 0, 0, bytes.fromhex(self.mac.replace(":", "")))
-            return _send(sender, to, token, mtu, self.headers)
+            return _send_probes(sender, to, token, mtu, self.headers)
 
     @contextmanager
     def listener(self) -> Iterator[socket.socket]:
@@ -113,32 +113,32 @@ class OverEthernet:
             yield listener
 
 
-Probe = OverUdp | OverEthernet
+Probe = UdpProbe | EthernetProbe
 
 
-def largest(listener: socket.socket, token: bytes, mtu: int, headers: int, deadline: float) -> int:
+def receive_largest_probe(listener: socket.socket, token: bytes, mtu: int, headers: int, deadline: float) -> int:
     """Return the size of the largest probe that has arrived; 0 if none has.
 
-    :param mtu: the sender's; nothing larger is waited for.
-    :param deadline: by :func:`time.monotonic`. What is there by then is read, however late it is.
+    :param mtu: the sender's; it ends the wait.
+    :param deadline: by :func:`time.monotonic`. Probes that have arrived by then are read even after it.
     """
-    found = 0
+    largest_size = 0
     beginning = bytearray(len(token))
     with suppress(OSError):
-        for _ in range(MAX_READ):
+        for _ in range(MAX_PACKETS_READ):
             listener.settimeout(max(0.0, deadline - time.monotonic()))
             size = listener.recv_into(beginning, 0, socket.MSG_TRUNC) + headers
             if beginning == token:
-                found = max(found, size)
-            if found >= mtu:
+                largest_size = max(largest_size, size)
+            if largest_size >= mtu:
                 return mtu
-    return found
+    return largest_size
 
 
-def _send(sender: socket.socket, to: tuple[object, ...], token: bytes, mtu: int, headers: int) -> int:
-    mtu = min(mtu, LARGEST)
+def _send_probes(sender: socket.socket, to: tuple[object, ...], token: bytes, mtu: int, headers: int) -> int:
+    mtu = min(mtu, MAX_MTU)
     # The largest go first: a queue that runs full must not look like a black hole.
-    for size in [mtu] * COPIES + [size for size in SIZES if size < mtu]:
+    for size in [mtu] * FULL_SIZE_COPIES + [size for size in PROBE_SIZES if size < mtu]:
         with suppress(OSError):  # it does not arrive, and that is the finding
             sender.sendto(token.ljust(size - headers, b"\0"), socket.MSG_DONTWAIT, to)
     return mtu
@@ -160,21 +160,29 @@ class PathMtu(Manager):
 
     A reading is valid until the next: the peer's absence does not repair a switch.
 
-    :param soon: runs a job now.
+    :param wake: runs a job now.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        wake: Callable[[str], None],
+    ) -> None:
         self._cluster = cluster
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
-        self._soon = soon
-        self._measuring = threading.Lock()  # two listeners would take each other's probes
-        self._lock = threading.Lock()  # for what follows; never held while the other gateway is asked
+        self._wake = wake
+        self._measure_lock = threading.Lock()  # two listeners would take each other's probes
+        self._lock = threading.Lock()  # guards the fields below; never held while the other gateway is asked
         self._peer_name = ""
         self._probes: dict[str, Probe] = {}
-        self._living: set[str] = set()
+        self._live_paths: set[str] = set()
         self._inbound: dict[str, MtuReading] = {}
         self._outbound: dict[str, MtuReading] = {}
-        rpc.handle("probe_mtu", self._on_probe)
 
     @property
     def measured(self) -> bool:
@@ -200,7 +208,7 @@ class PathMtu(Manager):
                     ),
                 )
                 for name, probe in self._probes.items()
-                if (losses := list(self._losses(name)))
+                if (losses := list(self._describe_losses(name)))
             ]
 
     def findings(self) -> list[Finding]:
@@ -209,8 +217,8 @@ class PathMtu(Manager):
             self.measure()
         return [Finding("mtu_black_hole", text, remedy, blocking=False) for _, _, text, remedy in self.alarms()]
 
-    def _losses(self, name: str) -> Iterator[str]:
-        own = self._cluster.config.node_name
+    def _describe_losses(self, name: str) -> Iterator[str]:
+        own = self._config.node_name
         peer = self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
             if (reading := readings.get(name)) and reading.black_hole:
@@ -229,33 +237,33 @@ class PathMtu(Manager):
 
     def measure(self) -> str:
         """Measure what arrives here; a periodic job. Returns its result in words."""
-        with self._measuring:
-            if not (probes := self._living_paths()):
+        with self._measure_lock:
+            if not (probes := self._refresh_paths()):
                 return "no heartbeats from another gateway"
             try:
-                found = self._round(probes)
-                for _ in range(ROUNDS - 1):
-                    new = [
+                measured = self._measure_round(probes)
+                for _ in range(CONFIRMING_ROUNDS - 1):
+                    suspects = [
                         name
-                        for name, reading in found.items()
+                        for name, reading in measured.items()
                         if reading.black_hole and reading != self._inbound.get(name)
                     ]
-                    again = self._round({name: probes[name] for name in new}) if new else {}
-                    found = {
+                    repeated = self._measure_round({name: probes[name] for name in suspects}) if suspects else {}
+                    measured = {
                         name: reading
-                        for name, reading in found.items()
-                        if name not in new or again.get(name) == reading
+                        for name, reading in measured.items()
+                        if name not in suspects or repeated.get(name) == reading
                     }
-                if self._note(self._inbound, found):
-                    self._round({})  # only reports the readings
-            except PeerUnavailable as error:
+                if self._store_readings(self._inbound, measured):
+                    self._measure_round({})  # only reports the readings
+            except (PeerUnavailable, UnreadableReply) as error:
                 return f"not measured: {error.message}"
             except RequestRefused as error:  # an older version: nothing would ever end an alarm
                 self._keep_only({})
                 return f"not measured: {error.message}"
-        return ", ".join(f"{name}: {reading.arrived}" for name, reading in found.items()) or "no probe has arrived"
+        return ", ".join(f"{name}: {reading.arrived}" for name, reading in measured.items()) or "no probe has arrived"
 
-    def _round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
+    def _measure_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
         """Request one round of probes. A path on which none arrives is skipped: its heartbeats raise the alarm."""
         # a token for each path: a port hears the frames of its VLANs, too
         tokens = {}
@@ -264,68 +272,54 @@ class PathMtu(Manager):
             for name, probe in probes.items():
                 with suppress(OSError):
                     listeners[name] = stack.enter_context(probe.listener())
-                    tokens[name] = os.urandom(_TOKEN)
-            reply = self._rpc.ask(
-                "probe_mtu",
-                ASK_S,
-                tokens={name: token.hex() for name, token in tokens.items()},
-                found=dict(self._inbound),
-            )
-            try:
-                sent = {name: read(_Size, reply["sent"][name]) for name in tokens if name in reply["sent"]}
-                self._note(self._outbound, _readings(reply["found"]))
-            except (AttributeError, KeyError, TypeError, ValueError):
-                raise PeerUnavailable(
-                    Sentence("The other gateway's answer is invalid."),
-                    Sentence("Check that both gateways run current firmware."),
-                ) from None
-            deadline = time.monotonic() + LATE_S
+                    tokens[name] = os.urandom(_TOKEN_BYTES)
+            reply = self._rpc.send(SendMtuProbes(tokens=tokens, found={**self._inbound}))
+            sent = {name: mtu for name, mtu in reply["sent"].items() if name in tokens}
+            self._store_readings(self._outbound, _to_readings(reply["found"]))
+            deadline = time.monotonic() + ARRIVAL_TIMEOUT_S
             return {
                 name: MtuReading(mtu, arrived)
                 for name, mtu in sent.items()
-                if (arrived := largest(listeners[name], tokens[name], mtu, probes[name].headers, deadline))
+                if (
+                    arrived := receive_largest_probe(listeners[name], tokens[name], mtu, probes[name].headers, deadline)
+                )
             }
 
-    def _on_probe(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        try:
-            tokens = {name: bytes.fromhex(token)[:_TOKEN] for name, token in arguments["tokens"].items()}
-            found = _readings(arguments["found"])
-        except (AttributeError, KeyError, TypeError, ValueError):
-            raise RequestRefused(
-                Sentence("The request for MTU probes is invalid."),
-                Sentence("Check that both gateways run current firmware."),
-            ) from None
+    @handles(SendMtuProbes)
+    def send_mtu_probes(self, request: SendMtuProbes) -> SentProbes:
         sent = {}
-        for name, probe in self._living_paths().items():
-            if name in tokens:
+        for name, probe in self._refresh_paths().items():
+            if name in request.tokens:
                 with suppress(OSError):
-                    sent[name] = probe.send(tokens[name])
-        if self._note(self._outbound, found):
-            self._soon(JOB)  # most faults, and their repairs, concern both directions
-        return {"sent": sent, "found": dict(self._inbound)}
+                    sent[name] = probe.send(request.tokens[name][:_TOKEN_BYTES])
+        if self._store_readings(self._outbound, _to_readings(request.found)):
+            self._wake(JOB)  # most faults, and their repairs, concern both directions
+        return {"sent": sent, "found": {**self._inbound}}
 
-    def _living_paths(self) -> dict[str, Probe]:
-        """Look at the heartbeat's paths, and return how to probe those that are not down."""
-        seen = self._cluster.heartbeat.snapshot()
-        udp_port = self._cluster.config.heartbeat_port
-        paths = seen["paths"]
+    def _refresh_paths(self) -> dict[str, Probe]:
+        """Refresh the paths from the heartbeat, and return how to probe those that are not down."""
+        snapshot = self._heartbeat.snapshot()
+        udp_port = self._config.heartbeat_port
+        paths = snapshot["paths"]
         probes: dict[str, Probe] = {
-            path["name"]: OverUdp(path["port"], path["local"], path["remote"], udp_port)
+            path["name"]: UdpProbe(path["port"], path["local"], path["remote"], udp_port)
             for path in paths
             if path["remote"]
         }
         linked = {probe.port for probe in probes.values()}  # one cable, one alarm
-        if bare := [path for path in paths if path["port"] not in linked]:
-            macs = self._cluster.heartbeat.peer_macs()
+        if unaddressed := [path for path in paths if path["port"] not in linked]:
+            macs = self._heartbeat.peer_macs()
             probes |= {
-                path["name"]: OverEthernet(path["port"], mac) for path in bare if (mac := macs.get(path["port"]))
+                path["name"]: EthernetProbe(path["port"], mac)
+                for path in unaddressed
+                if (mac := macs.get(path["port"]))
             }
-        self._peer_name = seen["peer"]["name"] if seen["peer"] else ""
-        self._living = {path["name"] for path in paths if path["state"] != "down"}
+        self._peer_name = snapshot["peer"]["name"] if snapshot["peer"] else ""
+        self._live_paths = {path["name"] for path in paths if path["state"] != "down"}
         self._keep_only(probes)
-        return {name: probe for name, probe in probes.items() if name in self._living}
+        return {name: probe for name, probe in probes.items() if name in self._live_paths}
 
-    # -- remembering ------------------------------------------------------------------------------------------
+    # -- the readings -----------------------------------------------------------------------------------------
 
     def _keep_only(self, probes: dict[str, Probe]) -> None:
         """Forget the readings of paths that are gone or have other ends."""
@@ -337,20 +331,20 @@ class PathMtu(Manager):
                     self._cluster.avoided -= {name}
             self._probes = probes
 
-    def _note(self, readings: dict[str, MtuReading], found: dict[str, MtuReading]) -> bool:
+    def _store_readings(self, readings: dict[str, MtuReading], measured: dict[str, MtuReading]) -> bool:
         """Store readings of one direction; return whether any has changed."""
         with self._lock:
-            news = {
+            changed = {
                 name: reading
-                for name, reading in found.items()
+                for name, reading in measured.items()
                 if name in self._probes and reading != readings.get(name)
             }
-            readings.update(news)
-            holes = frozenset(name for name in self._probes if any(self._losses(name)))
+            readings.update(changed)
+            holes = frozenset(name for name in self._probes if any(self._describe_losses(name)))
             # A black hole is still better than a cable that is cut.
-            self._cluster.avoided = holes if (_CABLES & self._living) - holes else frozenset()
-            return bool(news)
+            self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
+            return bool(changed)
 
 
-def _readings(report: Any) -> dict[str, MtuReading]:
-    return {name: MtuReading(*(read(_Size, size) for size in sizes)) for name, sizes in report.items()}
+def _to_readings(report: MtuReadings) -> dict[str, MtuReading]:
+    return {name: MtuReading(*sizes) for name, sizes in report.items()}

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from ..errors import Finding
 from ..sentence import Sentence
-
-if TYPE_CHECKING:
-    from .checks import Facts
+from ..settings.preflight import Facts
 
 
 def digest(secret: str) -> str:

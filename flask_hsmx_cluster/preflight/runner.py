@@ -3,45 +3,61 @@
 from __future__ import annotations
 
 from ..agent.cluster import Cluster
+from ..agent.config import AgentConfig
 from ..arbiter.manager import ArbiterManager
+from ..core.rpc.dispatch import handles
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
+from ..heartbeat.interface import HeartbeatService
 from ..interfaces.other_managers import check_managers, managers_of
 from ..networks.manager import NetworksManager
 from ..peer.path_mtu import PathMtu
 from ..replication.manager import ReplicationManager
 from ..settings import rules
-from ..settings.model import Settings
+from ..settings.api import PreflightReport, RunPreflight
+from ..settings.model import Settings, from_dict
+from ..settings.preflight import Report
 from ..settings.revisions import RevisionState
+from ..settings.sync import filled
 from . import address_conflicts, checks
-from .checks import Report
 
 
 class LocalPreflight:
-    """The checks behind the verbs ``preflight`` and ``create``."""
+    """The checks that an operator can ask for, and that precede the creation of a cluster."""
 
     def __init__(
         self,
         cluster: Cluster,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
         firewall: FirewallManager,
-        mtu: PathMtu,
-        data: ReplicationManager | None,
+        path_mtu: PathMtu,
+        replication: ReplicationManager | None,
         arbiter: ArbiterManager | None,
         networks: NetworksManager,
     ) -> None:
         self._cluster = cluster
+        self._heartbeat = heartbeat
+        self._config = config
         self._firewall = firewall
-        self._path_mtu = mtu
-        self._data = data
+        self._path_mtu = path_mtu
+        self._replication = replication
         self._arbiter = arbiter
         self._networks = networks
 
+    @handles(RunPreflight)
+    def run_preflight(self, request: RunPreflight) -> PreflightReport:
+        settings = self._cluster.settings()
+        if request.settings is not None:
+            settings = from_dict(filled(request.settings, settings, self._cluster.node_id, self._config.node_name))
+        return self.run(settings, self._cluster.revision_state()).as_dict()
+
     def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:
         """Check settings on this gateway. Without settings, run only the checks that need none."""
-        config = self._cluster.config
+        config = self._config
         report = Report()
         node_id = self._cluster.node_id
-        ports = self._cluster.heartbeat.ports()
+        ports = self._heartbeat.ports()
         report.add("disk", list(checks.check_disk(config.state_dir)))
         report.add("files", list(check_files(config)))
         if self._arbiter is not None:
@@ -58,21 +74,21 @@ class LocalPreflight:
         if revision_state is None:
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
             report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))
-            if self._data is not None:
-                report.add("database", self._data.preflight(settings))
+            if self._replication is not None:
+                report.add("database", self._replication.preflight(settings))
         report.add(
             "virtual_ip",
             list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)),
         )
         self._firewall.preflight(report)
         if revision_state is not None and self._cluster.has_peer(revision_state):
-            holes = self._path_mtu.findings()
-            if holes or self._path_mtu.measured:
-                report.add("path_mtu", holes)
-                report.checked["path_mtu"] = not holes
+            black_holes = self._path_mtu.findings()
+            if black_holes or self._path_mtu.measured:
+                report.add("path_mtu", black_holes)
+                report.checked["path_mtu"] = not black_holes
         return report
 
     def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
         """Return the MACs that answer for an address, except the peer's."""
-        ours = self._cluster.heartbeat.peer_macs().get(port)
-        return [mac for mac in self._cluster.heartbeat.probe_address(port, address, timeout_s) if mac != ours]
+        peer_mac = self._heartbeat.peer_macs().get(port)
+        return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac != peer_mac]

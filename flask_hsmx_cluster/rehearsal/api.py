@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest
 from ..core.rpc.schema import Description
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..values import matches, max_length, named, one_of
 from .sheet import SHEET_ID, Result
 from .window import DAYS, MAX_ZONE, TIME_OF_DAY
@@ -191,3 +193,6 @@ class DismissFailure(
     slow=True,
 ):
     """End the alarm of a failed rehearsal."""
+
+
+REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehearsal", alarms=("rehearsal",))

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from ..core.health.status import Section
+from ..core.health.topics import Topic
 from ..core.rpc.request import ControlRequest
 from ..errors import FindingJson
+from ..sentence import Sentence
 from ..values import named
 from .certificate import CertificateJson, Severity, Validity
 from .steps import Kind
@@ -102,3 +104,8 @@ class EndRenewal(
     ControlRequest[RenewalStatus], name="renewal_end", changes=True, timeout_s=20, rest="POST renewal/end", slow=True
 ):
     """End the renewal."""
+
+
+CERTIFICATES_TOPIC = Topic(
+    "certificates", Sentence("Open certificates and upgrades"), view="renewal", alarms=("certificate",)
+)

@@ -28,8 +28,8 @@ from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s, machine_boot_id, wall_time
 from ..peer.rpc import PeerRPC
-from ..preflight.checks import MIN_PROTOCOL
 from ..sentence import Sentence
+from ..settings.preflight import MIN_PROTOCOL
 from ..version import PROTOCOL, __version__
 from . import api, peer_api, steps
 from .certificate import Certificate

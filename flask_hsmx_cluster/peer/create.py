@@ -1,0 +1,71 @@
+"""Creates a cluster of one gateway, which the other one then joins."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+from ..agent.cluster import Cluster, new_key
+from ..agent.config import AgentConfig
+from ..agent.store.store import NodeStore
+from ..core.rpc.dispatch import handles
+from ..errors import ChecksFailed, Finding
+from ..linux.clock import wall_time
+from ..preflight.runner import LocalPreflight
+from ..replication.manager import ReplicationManager
+from ..sentence import Sentence
+from ..settings import revisions
+from ..settings.model import from_dict
+from ..settings.revisions import RevisionState
+from ..settings.sync import filled
+from . import api
+from .invitation import Creator
+
+
+class CreateHandler:
+    """:param replication: None if the database is never shared."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        config: AgentConfig,
+        preflight: LocalPreflight,
+        invitations: Creator,
+        replication: ReplicationManager | None,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._config = config
+        self._preflight = preflight
+        self._invitations = invitations
+        self._replication = replication
+
+    @handles(api.CreateCluster)
+    def create_cluster(self, request: api.CreateCluster) -> api.PairingCode:
+        cluster = self._cluster
+        with cluster.change():
+            cluster.require_unformed()
+            former_id = cluster.node_id
+            cluster.become_own_machine()
+            settings = from_dict(filled(request.settings, None, cluster.node_id, self._config.node_name, former_id))
+            if [node.node_id for node in settings.nodes] != [cluster.node_id]:
+                raise ChecksFailed(
+                    [
+                        Finding(
+                            "node_count",
+                            Sentence("A cluster is created with this gateway alone."),
+                            Sentence("Leave the other gateway out, and let it join with a pairing code."),
+                        )
+                    ]
+                )
+            report = self._preflight.run(settings, None)
+            if report.blocking:
+                raise ChecksFailed(report.findings)
+            with self._replication.ready_alone() if self._replication else nullcontext():
+                key = new_key()
+                self._store.forget_cluster()
+                revision = revisions.draft(None, settings, cluster.node_id, self._config.node_name, wall_time(), key)
+                with cluster.state_lock:
+                    cluster.apply_settings(RevisionState(revision), keys=[key], claim=True)
+            self._store.record("created", "info", Sentence("A cluster was created on this gateway."))
+            return {**self._invitations.create_pairing_code(), "revision": revision.number}
