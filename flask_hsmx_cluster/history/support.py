@@ -19,7 +19,7 @@ from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..heartbeat.interface import HeartbeatService
 from ..peer.rpc import PeerRPC
-from ..replication.quarantine.masking import masked
+from ..replication.quarantine.masking import mask_event, mask_status
 from ..sentence import Sentence
 from ..settings.api import CurrentSettings
 from ..settings.credentials import without_tokens
@@ -99,14 +99,12 @@ class SupportParts:
         self._history = history
         self._readers: dict[str, Callable[[], object]] = {
             "versions": lambda: machine.versions(self._config.firmware_version),
-            "status": lambda: masked("status", get_status()),
+            "status": lambda: mask_status(get_status()),
             "settings": lambda: without_tokens(get_settings()),
             "configuration": self._read_configuration,
             "journal": _read_journal,
         }
-        self._secrets_by_revision: dict[
-            str, set[str]
-        ] = {}  # secrets by revision: parsing many aliases for each part is slow
+        self._secrets_by_revision: dict[str, set[str]] = {}  # a cache: parsing many aliases is slow
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
 
     @handles(GetSupportPart)
@@ -137,7 +135,7 @@ class SupportParts:
             self._history.refresh(wait=of_peer)
         node = self._rpc.peer().node_id if of_peer else self._cluster.node_id
         events = self._history.archive.events_after(node, after, MAX_EVENTS_BYTES)
-        return self._redact(masked("events", {"events": events})["events"])
+        return self._redact([mask_event(event) for event in events])
 
     def _redact(self, content: object) -> SupportPart:
         part: SupportPart = {"content": redacted(content, self._collect_secrets())}

@@ -102,7 +102,7 @@ class SurveyDatabase(PairingRequest[DatabaseSurvey], name="survey"):
 
 
 class TableLayouts(TypedDict):
-    layouts: list[LayoutJson]
+    layouts: list[Annotated[LayoutJson, read_object]]
 
 
 class GetLayouts(PairingRequest[TableLayouts], name="layouts"):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..core.node.agent import Agent
-from ..replication.quarantine.admin import DataAdmin
+from ..replication.quarantine.comparison import ComparisonManager
 from .gateways import LocalGateway
 from .manager import RehearsalManager
 
@@ -13,7 +13,7 @@ def register(agent: Agent) -> None:
     local = agent.add(
         LocalGateway(agent.cluster, agent.heartbeat, agent.config, agent.rpc, get_status, agent.failover.hand_over)
     )
-    comparer = agent.find(DataAdmin)
+    comparer = agent.find(ComparisonManager)
     agent.add(
         RehearsalManager(agent.cluster, agent.store, agent.config, agent.rpc, local, comparer, get_status, agent.wake)
     )

@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.notify import manager, state
 from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.notify.manager import NotifyManager, events, identity, not_ready
+from flask_hsmx_cluster.notify.manager import NotifyManager, collect_events, find_not_ready_alarm, identify_alarm
 from flask_hsmx_cluster.notify.message import Message
+from flask_hsmx_cluster.notify.peer_api import ForwardNotices
 from flask_hsmx_cluster.notify.policy import DEFERRAL_DELAYS_S, STARTUP_GRACE_S
 from tests.unit.gateways import LAN_ADDRESS, World
 
@@ -64,7 +65,7 @@ class _Sent:
     def wait(self) -> tuple[bool, str]:
         return self.result()
 
-    def end(self) -> None: ...
+    def kill(self) -> None: ...
 
 
 @dataclass
@@ -81,10 +82,9 @@ class Pair:
         self.notifiers = {name: self.start(name) for name in "AB"}
 
     def start(self, name: str) -> NotifyManager:
-        service = self.world.gateways[name].service
-        notifier = service._notifier
+        notifier = self.world.gateways[name].agent.get(NotifyManager)
         notifier._send = self.post.by(name)
-        notifier._status = lambda: self.status(name)
+        notifier._get_summary = lambda: self.status(name)
         return notifier
 
     def status(self, name: str) -> dict[str, Any]:
@@ -106,7 +106,7 @@ class Pair:
         while self.clock.now < end:
             for name in "AB":
                 if name not in self.dead:
-                    self.notifiers[name].look()
+                    self.notifiers[name].poll()
             self.clock.now += manager.POLL_INTERVAL_S
         return self.post.got[before:]
 
@@ -120,7 +120,8 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     world.a.service.propose({**held["settings"], "notify": [TARGET.as_dict()]}, held["revision"])
     pair = Pair(world, clock)
     for notifier in pair.notifiers.values():
-        notifier._started_at = notifier._in_step_at = clock.now
+        notifier._started_at = clock.now
+        notifier._peer_informed_at = clock.now
     pair.run(STARTUP_GRACE_S + 10)
     pair.post.got.clear()
     yield pair
@@ -186,8 +187,6 @@ def test_an_answer_that_was_lost_tells_nothing_twice(pair: Pair) -> None:
         answer: bytes = deliver()
         if to == "A" and not lost:
             lost.append(path)
-            from flask_hsmx_cluster.errors import PeerUnavailable
-
             raise PeerUnavailable("The answer was lost.")
         return answer
 
@@ -222,9 +221,9 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
     assert shown["waiting"] == 1
     assert shown["failures"] >= 3
     assert shown["next_s"] > 0
-    assert pair.notifiers["A"].test("noc")["delivered"] is False
+    assert pair.world.a.service.notify_test("noc")["delivered"] is False
     pair.post.refuses = ""
-    assert pair.notifiers["A"].test("noc")["answer"] == "200 OK"
+    assert pair.world.a.service.notify_test("noc")["answer"] == "200 OK"
     assert "A: raised disk" in pair.run(10), "it is reachable again, so nothing waits any longer"
 
 
@@ -241,7 +240,7 @@ def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twic
     assert pair.run(90) == ["A: raised disk"]
     (alarm,) = pair.notifiers["A"].alarms()
     assert "b@x.org is unknown." in alarm[2]
-    assert not pair.notifiers["A"].test("night")["delivered"]
+    assert not pair.world.a.service.notify_test("night")["delivered"]
     mail_to(pair, "a@x.org")
     assert pair.run(6) == []
     assert not pair.notifiers["A"].alarms()
@@ -253,7 +252,7 @@ def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, f
     pair.post.deferred_recipients = ("b@x.org",)
     pair.alarms["A"] = ["disk"]
     pair.run(12)
-    pair.notifiers["A"]._memory = state.StateFile.load(str(pair.world.root / "A"))
+    pair.notifiers["A"]._state_file = state.StateFile.load(str(pair.world.root / "A"))
     pair.post.deferred_recipients = ()
     pair.post.refuses = "452 full" if for_ever else ""
     for wait_s in (*DEFERRAL_DELAYS_S, 3600):
@@ -276,7 +275,7 @@ def test_what_is_on_its_way_is_not_handed_over(pair: Pair, monkeypatch: pytest.M
 def test_what_has_arrived_just_before_a_stop_is_not_kept(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(6) == ["A: raised disk"]
-    pair.notifiers["A"].stop()
+    pair.notifiers["A"].cancel()
     assert not state.StateFile.load(str(pair.world.root / "A")).targets["noc"].waiting
 
 
@@ -288,7 +287,7 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
     pair.world.a.service.failover()
     pair.run(10)
     assert not pair.notifiers["A"].alarms()
-    assert not pair.notifiers["A"].speaks
+    assert not pair.notifiers["A"].is_sender
 
 
 @pytest.mark.parametrize(
@@ -303,10 +302,8 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
     ],
 )
 def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
-    from flask_hsmx_cluster.errors import RequestRefused
-
-    with pytest.raises(RequestRefused, match="cannot be read"):
-        pair.notifiers["A"]._on_news(pair.world.b.store.node_id, told)
+    with pytest.raises(RequestRefused, match="argument"):
+        pair.world.b.agent.rpc.send(ForwardNotices(**told))
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[1", '{"boot_id": "x", "voices": 7, "seen": 1}', "\x00" * 100])
@@ -317,10 +314,10 @@ def test_a_broken_file_costs_a_repetition_and_no_more(world: World, content: str
 
 
 def test_which_alarms_are_one_on_both_gateways() -> None:
-    assert identity("path_sync", "a", "b") == identity("path_sync", "b", "a")
-    assert identity("disk", "a", "b") != identity("disk", "b", "a")
-    assert identity("peer_apply", "a", "b") == identity("apply", "b", "a")
-    assert identity("peer", "a", "b") != identity("peer", "b", "a")
+    assert identify_alarm("path_sync", "a", "b") == identify_alarm("path_sync", "b", "a")
+    assert identify_alarm("disk", "a", "b") != identify_alarm("disk", "b", "a")
+    assert identify_alarm("peer_apply", "a", "b") == identify_alarm("apply", "b", "a")
+    assert identify_alarm("peer", "a", "b") != identify_alarm("peer", "b", "a")
 
 
 def test_which_events_are_told() -> None:
@@ -330,7 +327,7 @@ def test_which_events_are_told() -> None:
             for at, (kind, severity) in enumerate(kinds)
         ]
 
-    told = events(
+    told = collect_events(
         rows(
             ("active", "info"),
             ("settings", "info"),
@@ -357,28 +354,28 @@ def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so(
         "alarms": [],
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
-    found = not_ready(status)
+    found = find_not_ready_alarm(status)
     assert found is not None
     assert "The passive gateway is not healthy." in found.text
-    assert not_ready({**status, "alarms": [{"severity": "critical"}]}) is None
-    assert not_ready({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
-    assert not_ready({**status, "peer": {"maintenance": True}}) is None
+    assert find_not_ready_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
+    assert find_not_ready_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
+    assert find_not_ready_alarm({**status, "peer": {"maintenance": True}}) is None
 
 
 def test_to_look_asks_no_store_and_sees_what_a_status_shows(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     service = world.a.service
-    service._out_of_force = RequestRefused("No port lan0.", "Plug it in.")
+    world.a.agent.membership._apply_error = RequestRefused("No port lan0.", "Plug it in.")
     world.a.heartbeat.role = "standalone"
     shown = service.status()
     for name in ("peer", "pairing", "joining", "events"):
-        monkeypatch.delattr(type(service._store), name)
-    seen = service.situation()
+        monkeypatch.delattr(type(world.a.store), name)
+    seen = world.a.agent.status.get_summary()
     assert [one["key"] for one in seen["alarms"]] == [one["key"] for one in shown["alarms"]]
     assert "settings_not_in_force" in {one["key"] for one in seen["alarms"]}
     assert seen["readiness"] == shown["readiness"]
     assert seen["node"]["why"] == shown["node"]["why"]
     assert seen["peer"]["id"] == shown["peer"]["id"]
-    assert service._notifier._status == service.situation
+    assert service._notifier._get_summary == service.situation
 
 
 def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> None:
@@ -396,11 +393,11 @@ def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> Non
 
 def test_the_link_is_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
     notifier = pair.notifiers["A"]
-    assert notifier._message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
-    notifier._cluster.config = replace(notifier._cluster.config, https="127.0.0.1:8443", peer_path="/ha/peer")
-    assert notifier._message((), "").link == f"https://{LAN_ADDRESS}:8443/ha/"
+    assert notifier._build_message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
+    notifier._config = replace(notifier._config, https="127.0.0.1:8443", peer_path="/ha/peer")
+    assert notifier._build_message((), "").link == f"https://{LAN_ADDRESS}:8443/ha/"
 
 
 def test_the_status_has_a_target_before_the_job_has_seen_it(pair: Pair) -> None:
-    pair.notifiers["A"]._states().clear()
-    assert [row["name"] for row in pair.notifiers["A"].status()] == ["noc"]
+    pair.notifiers["A"]._state_file.targets.clear()
+    assert [row["name"] for row in pair.notifiers["A"].get_status()] == ["noc"]

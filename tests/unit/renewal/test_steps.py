@@ -12,7 +12,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.renewal.certificate import CRITICAL_DAYS, DAY_S, WARNING_DAYS, Certificate
-from flask_hsmx_cluster.renewal.steps import KINDS, Baseline, GatewayReport, Kind, Renewal, checks, progress
+from flask_hsmx_cluster.renewal.steps import (
+    KINDS,
+    Baseline,
+    GatewayReport,
+    Kind,
+    Renewal,
+    check_failover,
+    compute_progress,
+)
+from flask_hsmx_cluster.values import read, write
 
 NOW = 1_900_000_000
 A = "a" * 32
@@ -42,7 +51,13 @@ def facts(node: str, **changes: Any) -> GatewayReport:
 
 
 def renewal(kind: Kind = "certificate") -> Renewal:
-    return Renewal(1, kind, "2030-01-01T00:00:00+00:00", "gateway-a", (Baseline.of(facts(B)), Baseline.of(facts(A))))
+    return Renewal(
+        1,
+        kind,
+        "2030-01-01T00:00:00+00:00",
+        "gateway-a",
+        (Baseline.from_report(facts(B)), Baseline.from_report(facts(A))),
+    )
 
 
 _certificates = st.none() | st.builds(
@@ -72,7 +87,7 @@ _pairs = st.fixed_dictionaries({}, optional={A: _any_facts(A), B: _any_facts(B)}
 
 @given(st.sampled_from(KINDS), _pairs, st.sampled_from([A, B, None]))
 def test_whatever_the_facts_the_guide_is_sound(kind: Kind, pair: dict[str, GatewayReport], active: str | None) -> None:
-    found = progress(renewal(kind), pair, active, NOW)
+    found = compute_progress(renewal(kind), pair, active, NOW)
     todo = [step for step in found.steps if step.state != "done"]
     doing = [step for step in found.steps if step.state == "now"]
     assert found.finished == (not todo) == (found.renewed == {A, B})
@@ -94,14 +109,14 @@ def test_a_fail_over_is_forbidden_unless_a_valid_certificate_was_seen(
     seen = pair[target].certificate if target in pair else None
     valid = seen is not None and pair[target].https and seen.not_before <= NOW <= seen.not_after
     other = facts(A if target == B else B)
-    found = list(checks("certificate", pair.get(target), other, renewal().before, NOW))
+    found = list(check_failover("certificate", pair.get(target), other, renewal().before, NOW))
     assert any(one.blocking for one in found) == (not valid)
 
 
 @given(_any_facts(A), _any_facts(B))
 def test_an_upgrade_is_forbidden_only_where_no_protocol_is_common(one: GatewayReport, other: GatewayReport) -> None:
     common = range(max(one.protocol_least, other.protocol_least), min(one.protocol, other.protocol) + 1)
-    found = list(checks("firmware", one, other, renewal("firmware").before, NOW))
+    found = list(check_failover("firmware", one, other, renewal("firmware").before, NOW))
     assert any(finding.blocking for finding in found) == (not common)
 
 
@@ -127,22 +142,23 @@ def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens
             pair[node] = replace(pair[node], boot="2")
         else:
             step = next(
-                (step for step in progress(renewal(kind), pair, active, NOW).steps if step.state == "now"), None
+                (step for step in compute_progress(renewal(kind), pair, active, NOW).steps if step.state == "now"), None
             )
             if step is None:
                 continue
             if step.key == "failover":
                 assert not any(
-                    found.blocking for found in checks(kind, pair[step.node_id], pair[active], renewal().before, NOW)
+                    found.blocking
+                    for found in check_failover(kind, pair[step.node_id], pair[active], renewal().before, NOW)
                 )
                 active = step.node_id
             else:
                 pair[step.node_id] = _renew(pair[step.node_id], kind)
-    assert progress(renewal(kind), pair, active, NOW).finished
+    assert compute_progress(renewal(kind), pair, active, NOW).finished
 
 
 def test_the_order_is_the_manuals() -> None:
-    found = progress(renewal(), {A: facts(A), B: facts(B)}, A, NOW)
+    found = compute_progress(renewal(), {A: facts(A), B: facts(B)}, A, NOW)
     assert [(step.key, step.node_id) for step in found.steps] == [
         ("install", B),
         ("reboot", B),
@@ -156,7 +172,12 @@ def test_the_order_is_the_manuals() -> None:
 
 def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
     pair = {A: facts(A), B: facts(B, certificate=certificate(7))}
-    assert [step.state for step in progress(renewal(), pair, A, NOW).steps[:4]] == ["done", "now", "next", "next"]
+    assert [step.state for step in compute_progress(renewal(), pair, A, NOW).steps[:4]] == [
+        "done",
+        "now",
+        "next",
+        "next",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -170,12 +191,12 @@ def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
 )
 def test_what_stands_in_the_way_is_named(changes: dict[str, Any], note: str) -> None:
     pair = {A: facts(A), B: facts(B, boot="2", **changes)}
-    assert {step.note for step in progress(renewal(), pair, A, NOW).steps} == {"", note}
+    assert {step.note for step in compute_progress(renewal(), pair, A, NOW).steps} == {"", note}
 
 
 def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
     lost = replace(certificate(7, end=NOW + 3 * DAY_S), names=("other.example",))
-    found = list(checks("certificate", facts(B, certificate=lost), facts(A), renewal().before, NOW))
+    found = list(check_failover("certificate", facts(B, certificate=lost), facts(A), renewal().before, NOW))
     assert [one.key for one in found] == ["renewal_names", "renewal_soon"]
     assert not any(one.blocking for one in found)
 
@@ -209,10 +230,10 @@ def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) ->
 
 @given(_any_facts(A), st.sampled_from(KINDS))
 def test_facts_and_guides_survive_the_wire(one: GatewayReport, kind: Kind) -> None:
-    assert GatewayReport.from_dict(one.as_dict()) == one
-    begun = replace(renewal(kind), before=(Baseline.of(one), Baseline.of(facts(B))))
-    assert Renewal.from_dict(begun.as_dict()) == begun
-    assert Renewal.from_dict(begun.ended("later").as_dict()).is_newer_than(begun)
+    assert read(GatewayReport, write(one)) == one
+    begun = replace(renewal(kind), before=(Baseline.from_report(one), Baseline.from_report(facts(B))))
+    assert Renewal.from_dict(write(begun)) == begun
+    assert Renewal.from_dict(begun.write(ended("later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
     assert begun.is_newer_than(None)
 
@@ -226,14 +247,14 @@ _json = st.recursive(
 
 @given(st.data())
 def test_anything_else_is_refused(data: st.DataObject) -> None:
-    for read, whole in ((GatewayReport.from_dict, facts(A).as_dict()), (Renewal.from_dict, renewal().as_dict())):
+    for read, whole in ((GatewayReport.from_dict, write(facts(A))), (Renewal.from_dict, write(renewal()))):
         key = data.draw(st.sampled_from(sorted(whole)))
         mangled = {**whole, key: data.draw(_json)}
         try:
             found: Any = read(mangled)
         except ValueError:
             continue
-        assert read(found.as_dict()) == found  # what is taken is of our own form
+        assert read(write(found)) == found  # what is taken is of our own form
     for nonsense in (None, [], "x", 7, {}, {"certificate": 7}, {"before": [1, 2]}):
         for read in (GatewayReport.from_dict, Renewal.from_dict):
             with pytest.raises(ValueError):
