@@ -72,6 +72,20 @@ class ArchivedEvent(TypedDict):
     offset_ms: NotRequired[int]
 
 
+def to_event_json(event: ArchivedEvent) -> EventJson:
+    """Return an event in its present form. Those of version 0.1 name no user."""
+    return {
+        "id": event["id"],
+        "at": event["at"],
+        "kind": event["kind"],
+        "severity": event["severity"],
+        "text": event["text"],
+        "evidence": event["evidence"],
+        "node": event["node"],
+        "user": event.get("user") or "",
+    }
+
+
 class Sample(NamedTuple):
     """A gateway's state at one time.
 

@@ -20,7 +20,7 @@ from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from . import api, gaps, timeline
-from .archive import MAX_ROWS, METRICS, Archive, EventHeader
+from .archive import MAX_ROWS, METRICS, Archive, EventHeader, to_event_json
 from .config import SPANS
 from .gaps import Gap, Lane
 from .recorder import SAMPLE_INTERVAL_S, Recorder
@@ -243,14 +243,8 @@ class HistoryManager(Manager):
             if size <= MAX_INCIDENT_SIZE:
                 listed.append(
                     {
-                        "id": body["id"],
+                        **to_event_json(body),
                         "at": iso(header.at),
-                        "kind": body["kind"],
-                        "severity": body["severity"],
-                        "text": body["text"],
-                        "evidence": body["evidence"],
-                        "node": body["node"],
-                        "user": body.get("user") or "",
                         "offset_ms": body.get("offset_ms", 0),
                         "node_id": header.node,
                         "lead": header == incident.lead,

@@ -29,6 +29,7 @@ from ..settings.revisions import Revision
 from ..values import write
 from . import machine
 from .api import GetSupportPart, SupportPart
+from .archive import ArchivedEvent, to_event_json
 from .manager import HistoryManager
 from .peer_api import GetOwnSupportPart
 from .timeline import iso
@@ -135,7 +136,7 @@ class SupportParts:
             self._history.refresh(wait=of_peer)
         node = self._rpc.peer().node_id if of_peer else self._cluster.node_id
         events = self._history.archive.events_after(node, after, MAX_EVENTS_BYTES)
-        return self._redact([mask_event(event) for event in events])
+        return self._redact([_mask_texts(event) for event in events])
 
     def _redact(self, content: object) -> SupportPart:
         part: SupportPart = {"content": redacted(content, self._collect_secrets())}
@@ -174,6 +175,11 @@ class SupportParts:
         config = write(self._config)
         hidden = sorted(key for key, value in config.items() if value and key not in SAFE_KEYS)
         return {**{key: config[key] for key in SAFE_KEYS}, "also_set": hidden}
+
+
+def _mask_texts(event: ArchivedEvent) -> ArchivedEvent:
+    masked = mask_event(to_event_json(event))
+    return {**event, "text": masked["text"], "evidence": masked["evidence"]}
 
 
 def _secrets_of(revision: Revision) -> set[str]:

@@ -354,7 +354,7 @@ class Creator(Manager):
         """Only this joiner may use the code from now on, to recover a lost answer."""
         state = self._store.pairing()
         if state is not None and not state.joiner:
-            self._store.set_pairing(replace(state, joiner_id=joiner_id))
+            self._store.set_pairing(replace(state, joiner=joiner_id))
         if self._offerer is not None:
             self._offerer.joiner = joiner_id
 

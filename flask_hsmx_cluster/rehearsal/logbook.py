@@ -70,7 +70,7 @@ class Book:
 
     def with_sentence_keys(self) -> Book:
         """Return the book as it is written and sent, so that its texts stay translatable."""
-        return _BookWithSentenceKeys(**vars(self) | {"sentences": keys_in(write(self))})
+        return _BookWithSentenceKeys(**vars(self), sentences=keys_in(write(self)))
 
     @classmethod
     def from_json(cls, data: object) -> Book:

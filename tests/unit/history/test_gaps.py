@@ -70,7 +70,7 @@ def test_the_time_of_a_former_member_is_not_listed(
 ) -> None:
     pair = Pair(world, monkeypatch)
     if not has_record:
-        del world.a.agent.rpc._handlers["history"]
+        del world.a.agent.rpc.handlers._declarations["history"]
     pair.run(2)
     pair.power_off_a()
     pair.run(1)

@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.history import archive, timeline
+from flask_hsmx_cluster.history import archive, recorder, timeline
 from flask_hsmx_cluster.history.archive import Archive, EventHeader, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.sentence import Sentence
@@ -104,7 +104,7 @@ def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
 
 def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(world, monkeypatch)
-    del world.a.agent.rpc._handlers["history"]
+    del world.a.agent.rpc.handlers._declarations["history"]
     pair.run(2)
     assert "A runs an older version" in pair.ask("B", "history")["problem"]
     pair.power_off_a()
@@ -135,7 +135,7 @@ def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
     before = file_of(pair, "A").path.read_bytes()
     for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
-        pair.world.b.agent.rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
+        pair.world.b.agent.get(recorder.Recorder).get_history_page = lambda _request, reply=reply: reply
         assert "cannot be read" in pair.job("A", "copy history")
     assert file_of(pair, "A").path.read_bytes() == before
 

@@ -29,7 +29,7 @@ def summaries(*events: Event) -> list[dict]:
         EventHeader(at, node, number, kind, severity): {"node": node, "text": text}
         for number, (at, node, kind, severity, text) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
     }
-    return [incident.summary(bodies) for incident in timeline.incidents(timeline.in_order(bodies))]
+    return [incident.summarize(bodies) for incident in timeline.group_incidents(timeline.sort_events(bodies))]
 
 
 def test_each_failover_has_its_own_cause_and_outage() -> None:

@@ -7,14 +7,14 @@ import json
 import logging
 import subprocess
 from dataclasses import replace
-from functools import partial
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.history import machine, support
+from flask_hsmx_cluster.history import machine, support, support_file
 from flask_hsmx_cluster.history.config import SUPPORT_PARTS
-from flask_hsmx_cluster.history.support_file import collect
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.sentence import Sentence, with_keys
 
@@ -22,7 +22,10 @@ from .pair import Pair
 
 
 def collected(pair: Pair, on: str = "A") -> dict[str, Any]:
-    return collect(partial(pair.ask, on))
+    with pair.on(on) as gateway:
+        extension = SimpleNamespace(send=gateway.agent.control.dispatch)
+        with mock.patch.object(support_file, "state", lambda: extension):
+            return support_file.collect()
 
 
 def missing(found: dict[str, Any]) -> set[tuple[str, str]]:
@@ -47,7 +50,7 @@ def test_it_says_what_a_dead_or_older_gateway_did_not_add(pair: Pair, dead: bool
     if dead:
         pair.dead.add("B")
     else:
-        del pair.world.b.agent.rpc._handlers["support"]
+        del pair.world.b.agent.rpc.handlers._declarations["support"]
     found = collected(pair)
     assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= missing(found)
     assert found["gateways"][1]["events"]
@@ -141,6 +144,6 @@ def test_the_log_in_memory_is_bounded() -> None:
     recent = support.RecentLog()
     for number in range(2000):
         recent.handle(logging.makeLogRecord({"msg": f"{number} {'x' * (5000 if number == 1998 else 1)}"}))
-    assert len(recent.lines) == support.MEMORY_LINES
+    assert len(recent.lines) == support.MAX_LOG_LINES
     assert recent.lines[-1].endswith("1999 x")
     assert max(map(len, recent.lines)) <= 1000

@@ -381,12 +381,12 @@ def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
 
 def test_no_text_of_an_alarm_becomes_a_header() -> None:
     with pytest.raises(ValueError, match="Header"):
-        mail.written(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
+        mail.build_mail(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
 
 
 def test_no_id_of_another_gateway_keeps_a_mail_from_being_written() -> None:
     odd = replace(MESSAGE, news=(replace(MESSAGE.news[0], id="é> <x\u2028"),))
-    assert mail.written(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
+    assert mail.build_mail(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
 
 
 # Webhooks
@@ -526,7 +526,7 @@ def test_this_machines_own_log_gets_what_the_c_library_would_send(
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
     assert second.decode().startswith(f"<30>Jan  2 05:04:05 {process}OVER: ")
     odd = replace(DEAD, text="ä" * 5000, at="- b c")
-    assert len(syslog.written_locally(odd)) <= syslog.LONGEST
+    assert len(syslog.format_local(odd)) <= syslog.MAX_SIZE
 
 
 def test_over_tcp_octets_are_counted() -> None:
@@ -541,9 +541,9 @@ def test_over_tcp_octets_are_counted() -> None:
 
 def test_a_line_of_syslog_is_one_line_and_short() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
-    line = syslog.written(odd, odd.gateway)
+    line = syslog.format_rfc5424(odd, odd.gateway)
     told = line.decode()
-    assert len(line) <= syslog.LONGEST
+    assert len(line) <= syslog.MAX_SIZE
     assert b"\n" not in line
     assert told.count(" -_b_c g_te_way hsmx-cluster ") == 1
 

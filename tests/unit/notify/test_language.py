@@ -54,11 +54,11 @@ def in_sender(*news: Notice) -> Message:
 
 
 def body(*news: Notice) -> str:
-    return str(mail.written(MAIL, in_sender(*news)).get_content())
+    return str(mail.build_mail(MAIL, in_sender(*news)).get_content())
 
 
 def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
-    written = mail.written(MAIL, in_sender(ALARM))
+    written = mail.build_mail(MAIL, in_sender(ALARM))
     assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}"
     assert written["Content-Language"] == "de"
     assert written.get_content().splitlines()[:3] == [
@@ -71,7 +71,9 @@ def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
 
 def test_syslog_and_webhooks_stay_english() -> None:
     message = in_sender(replace(ALARM, kind="reminder", user="anna"))
-    assert syslog.written(message.news[0], "a").decode().endswith(f"STILL: gateway-a: {TEXT} Free some disk space.")
+    assert (
+        syslog.format_rfc5424(message.news[0], "a").decode().endswith(f"STILL: gateway-a: {TEXT} Free some disk space.")
+    )
     assert webhook.content(message)["text"].splitlines()[:4] == [
         "STILL (critical), gateway-a, 2030-01-02 03:04:05 UTC",
         TEXT,

@@ -165,8 +165,8 @@ def test_the_queue_is_bounded_and_keeps_the_most_severe(target: Listener) -> Non
 
 def test_nothing_is_over_because_the_agent_has_just_started(target: Listener) -> None:
     target.run(60, DISK)
-    kept = json.loads(json.dumps(target.voice.to_dict(target.now)))
-    deferred_recipients = Listener(TargetState.from_dict(kept, 5.0, 100.0), now=5.0)
+    kept = json.loads(json.dumps(target.voice.to_stored(target.now)))
+    deferred_recipients = Listener(TargetState.from_stored(kept, 5.0, 100.0), now=5.0)
     assert deferred_recipients.run(40, grace=True) == []
     assert deferred_recipients.run(40, DISK) == [], "it was told before the start"
     assert deferred_recipients.run(40) == [["over disk"]]
@@ -175,8 +175,8 @@ def test_nothing_is_over_because_the_agent_has_just_started(target: Listener) ->
 def test_what_waited_is_told_after_a_restart(target: Listener) -> None:
     target.answers = False
     target.run(60, DEAD)
-    kept = json.loads(json.dumps(target.voice.to_dict(target.now)))
-    assert Listener(TargetState.from_dict(kept, 0.0, 9.0), now=0.0).run(60, DEAD, grace=True) == [["raised peer"]]
+    kept = json.loads(json.dumps(target.voice.to_stored(target.now)))
+    assert Listener(TargetState.from_stored(kept, 0.0, 9.0), now=0.0).run(60, DEAD, grace=True) == [["raised peer"]]
 
 
 def test_an_alarm_of_a_gateway_that_is_silent_is_not_over_and_of_one_that_left_nobody_hears(target: Listener) -> None:
@@ -191,7 +191,7 @@ def test_the_gateway_that_goes_on_tells_nothing_twice(target: Listener) -> None:
     target.answers = False
     target.run(10, DISK, PATH, DEAD)  # this did not reach anybody any more
     heir = Listener(now=50.0)
-    heir.voice.adopt(json.loads(json.dumps(target.voice.history(target.now))), heir.now)
+    heir.voice.adopt(json.loads(json.dumps(target.voice.export_history(target.now))), heir.now)
     assert heir.run(60, DISK, PATH, DEAD) == [["raised peer"]]
     assert heir.run(60, DEAD) == [["over disk", "over path_sync"]]
 

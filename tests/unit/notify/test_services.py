@@ -321,6 +321,6 @@ def test_a_mail_that_is_too_large_is_split() -> None:
 
 
 def test_a_mail_has_the_alarms_key_and_a_link() -> None:
-    lines = mail.written(MAIL, SINGLE).get_content().splitlines()
+    lines = mail.build_mail(MAIL, SINGLE).get_content().splitlines()
     assert "Key: peer" in lines
     assert lines[-1] == f"Status page: {LINK}"

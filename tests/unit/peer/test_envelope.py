@@ -6,6 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.rpc import envelope
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc.envelope import (
     NO_INCARNATION,
     Receiver,
@@ -16,7 +18,6 @@ from flask_hsmx_cluster.core.rpc.envelope import (
     seal_request,
 )
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.peer import rpc
 
 A = "aa" * 16
 B = "bb" * 16
@@ -62,7 +63,7 @@ def test_a_restarted_receiver_refuses_all_of_before_and_names_its_incarnation() 
 
 
 def test_the_memory_of_requests_is_bounded_and_forgets_no_replay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rpc, "MAX_REMEMBERED", 10)
+    monkeypatch.setattr(envelope, "MAX_REMEMBERED", 10)
     receiver = Receiver(B)
     taken = []
     for _ in range(25):
@@ -136,4 +137,4 @@ def test_truncation_and_excess_are_refused() -> None:
     for length in range(len(message)):
         refused(receiver, message[:length])
     assert refused(receiver, message + b"x") is SealProblem.BAD_SIGNATURE
-    assert refused(receiver, message + bytes(rpc.MAX_MESSAGE)) is SealProblem.MALFORMED
+    assert refused(receiver, message + bytes(MAX_MESSAGE)) is SealProblem.MALFORMED

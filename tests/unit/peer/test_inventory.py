@@ -49,7 +49,7 @@ def test_only_shared_files_are_counted(tmp_path: Path, monkeypatch: pytest.Monke
         (tmp_path / name).touch()
     (tmp_path / "loop").symlink_to(tmp_path)
     trees = Tree("portal", str(tmp_path), ("*.tmp",)), Tree("missing", f"{tmp_path}-missing")
-    config: Any = SimpleNamespace(files="declared", stated_files=Files(trees))
+    config: Any = SimpleNamespace(files=Files(trees).to_json())
     assert files_preflight.count_files(config) == 2
     monkeypatch.setattr(files_preflight, "MAX_COUNTED_FILES", 1)
     assert files_preflight.count_files(config) == 1

@@ -84,8 +84,8 @@ def test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code() -> No
 def test_an_expired_code_is_dead() -> None:
     side = offerer()
     joiner = proven(side)
-    assert side.alive(99.9)
-    assert not side.alive(100.0)
+    assert side.is_valid(99.9)
+    assert not side.is_valid(100.0)
     with pytest.raises(PairingFailed, match="no valid pairing code"):
         joiner.on_answer(side.receive(joiner.request(b"x"), 100.0, echo))
 

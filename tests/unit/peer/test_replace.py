@@ -14,6 +14,7 @@ from flask_hsmx_cluster.heartbeat import topology
 from flask_hsmx_cluster.heartbeat.datagram import EVICTION_INTERVAL_S, EvictionNotice
 from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.pairing_api import ProposeJoin
 from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
 
 pytestmark = pytest.mark.slow
@@ -303,15 +304,15 @@ def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
 
 
 def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is told of no retired keys then."""
-    propose = Creator._propose
+    """That version sends no retired keys."""
+    propose = Creator.propose_join
 
-    def earlier(self: Creator, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        answer = propose(self, joiner, arguments)
+    def earlier(self: Creator, request: ProposeJoin) -> dict[str, Any]:
+        answer = propose(self, request)
         del answer["retired_keys"]
         return answer
 
-    monkeypatch.setattr(Creator, "_propose", earlier)
+    monkeypatch.setattr(Creator, "propose_join", earlier)
     c = replaced(world).gateways["C"]
     assert c.heartbeat.role == "passive"
     assert c.store.keys() == world.a.store.keys()

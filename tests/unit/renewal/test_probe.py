@@ -104,7 +104,7 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
     with answering(context) as port:
         seen = read_certificate("127.0.0.1", port)
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
-            delivery.tls(seen.fingerprint).wrap_socket(plain)
+            delivery.create_tls_context(seen.fingerprint).wrap_socket(plain)
     assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
     assert "versions below 1.2" in delivery.failure(refused.value, "it", port).message
 

@@ -5,6 +5,7 @@ lets the role move to one that is not fit.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -233,7 +234,7 @@ def test_facts_and_guides_survive_the_wire(one: GatewayReport, kind: Kind) -> No
     assert read(GatewayReport, write(one)) == one
     begun = replace(renewal(kind), before=(Baseline.from_report(one), Baseline.from_report(facts(B))))
     assert Renewal.from_dict(write(begun)) == begun
-    assert Renewal.from_dict(begun.write(ended("later"))).is_newer_than(begun)
+    assert Renewal.from_dict(write(begun.ended("later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
     assert begun.is_newer_than(None)
 
@@ -247,11 +248,11 @@ _json = st.recursive(
 
 @given(st.data())
 def test_anything_else_is_refused(data: st.DataObject) -> None:
-    for read, whole in ((GatewayReport.from_dict, write(facts(A))), (Renewal.from_dict, write(renewal()))):
+    for parse, whole in ((partial(read, GatewayReport), write(facts(A))), (Renewal.from_dict, write(renewal()))):
         key = data.draw(st.sampled_from(sorted(whole)))
         mangled = {**whole, key: data.draw(_json)}
         try:
-            found: Any = read(mangled)
+            found: Any = parse(mangled)
         except ValueError:
             continue
         assert read(write(found)) == found  # what is taken is of our own form
