@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from ..alarms import Alarm
 from ..errors import Finding
 from ..readiness import Proof
 from ..sentence import Sentence
+from ..values import write
+from .api import DatabaseReport, OutgoingStatus
 from .names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
+_Key = TypeVar("_Key")
 #: A stream is proven if the peer has applied everything that is older than this, s.
 MAX_LAG_S: Final = 5.0
 #: Delay of the alarm that a stream is behind, s. A large transaction takes less.
@@ -68,12 +71,18 @@ class StreamReport:
     findings: tuple[Finding, ...]
     tables_digest: int = 0
 
-    def as_dict(self) -> dict[str, Any]:
-        deliveries = [vars(delivery) for delivery in self.deliveries]
-        return {**vars(self), "deliveries": deliveries, "findings": [finding.as_dict() for finding in self.findings]}
+    def as_dict(self) -> OutgoingStatus:
+        return OutgoingStatus(
+            observed_at=self.observed_at,
+            writable=self.writable,
+            deliveries=write(self.deliveries),
+            altered=list(self.altered),
+            findings=[finding.as_dict() for finding in self.findings],
+            tables_digest=self.tables_digest,
+        )
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> StreamReport:
+    def from_dict(cls, data: OutgoingStatus) -> StreamReport:
         deliveries = tuple(Delivery(**delivery) for delivery in data["deliveries"])
         findings = tuple(Finding(**finding) for finding in data["findings"])
         altered = tuple(data["altered"])
@@ -81,7 +90,7 @@ class StreamReport:
 
 
 class StreamHealth:
-    """The state of the streams on this gateway, from the replicator's replies to ``look``."""
+    """The state of the streams on this gateway, from the replicator's reports."""
 
     def __init__(self) -> None:
         self.report: StreamReport | None = None
@@ -90,7 +99,7 @@ class StreamHealth:
         self._behind_since: dict[str, float] = {}
         self._blocked_since: dict[tuple[str, int], float] = {}  # by subscription and blocking process
 
-    def update(self, reply: Mapping[str, Any], role: str, peer_role: str) -> None:
+    def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
         """Take the replicator's reply, with the roles at that time."""
         self._role = role
         self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
@@ -133,11 +142,11 @@ class StreamHealth:
 
     def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the active gateway: yield an alarm if a stream has been behind for long."""
-        for subscription in self._lasting(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+        for subscription in self._lasting_longer_than(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "data_behind",
                 "critical",
-                _behind(subscription, peer),
+                _describe_lag(subscription, peer),
                 Sentence(
                     "Check the load and the PostgreSQL log on %(peer)s. %(own)s keeps the changes in the meantime.",
                     own=own,
@@ -147,7 +156,7 @@ class StreamHealth:
 
     def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
-        for _, pid in self._lasting(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+        for _, pid in self._lasting_longer_than(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "apply_blocked",
                 "critical",
@@ -164,7 +173,7 @@ class StreamHealth:
                 ),
             )
 
-    def _lasting(self, since: Mapping[Any, float], delay_s: float) -> list[Any]:
+    def _lasting_longer_than(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
         report = self.report
         return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 
@@ -174,12 +183,14 @@ def _prove_delivery(report: StreamReport, delivery: Delivery, peer: str) -> Proo
     if report.altered:
         return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)
     if not delivery.keeps_up:
-        return Proof(key, subject, False, _behind(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S)
+        return Proof(
+            key, subject, False, _describe_lag(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S
+        )
     text = Sentence("%(peer)s has stored the latest changes.", peer=peer)
     return Proof(key, subject, True, text, delivery.delivered_at, MAX_REPORT_AGE_S)
 
 
-def _behind(subscription: str, peer: str) -> str:
+def _describe_lag(subscription: str, peer: str) -> str:
     if subscription == SUBSCRIPTION_BULK:
         return Sentence("%(peer)s has not stored the latest changes to the bulk tables.", peer=peer)
     return Sentence("%(peer)s has not stored the latest changes to the shared tables.", peer=peer)
