@@ -16,6 +16,7 @@ from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
 from .config import Config, ConfigVars, FirmwareVersion
+from .control import VERBS as VERBS
 from .control import ControlClient
 from .core.web.state import EXTENSION_KEY, AppState, UserName
 from .core.web.state import Action as Action
@@ -23,9 +24,10 @@ from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
 from .entry_point import command_for
 from .errors import ConfigError
+from .event_feed import EventFeed
+from .firewall.api import FirewallReport
 from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
-from .replication.coverage import Coverage
 from .replication.host_app import HostDatabase, host_database
 from .replication.host_database import hide_from_alembic
 from .replication.rules import Declaration
@@ -37,8 +39,8 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-#: The public name of the firewall report.
-firewall = firewall_report
+#: Events fetched per request.
+EVENTS_AT_ONCE = 100
 
 
 @dataclass(frozen=True)
@@ -50,17 +52,6 @@ class _State(AppState):
 
     config: Config
     hooks: Sequence[Registered]
-
-    @property
-    def database(self) -> object:
-        """A Flask-SQLAlchemy object, an SQLAlchemy engine, or None."""
-        return self.part(HostDatabase).db
-
-    def database_url(self) -> str | None:
-        return self.part(HostDatabase).url()
-
-    def coverage(self) -> Coverage:
-        return self.part(HostDatabase).coverage()
 
 
 class HSMXCluster:
@@ -153,7 +144,9 @@ class HSMXCluster:
         )
         parts = (database, config.files, HostFirewall(self._firewall_rules))
         client = ControlClient(config.control_socket)
-        app.extensions[EXTENSION_KEY] = _State(config, client, permission, user, parts, agent_config, self._hooks)
+        app.extensions[EXTENSION_KEY] = _State(
+            config, client, EventFeed(client, EVENTS_AT_ONCE), permission, user, parts, agent_config, self._hooks
+        )
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
@@ -231,7 +224,7 @@ class HSMXCluster:
         self._firewall_rules[:] = [function]
         return function
 
-    def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
+    def firewall(self, peers: Sequence[str] = ()) -> FirewallReport:
         """Return the rules that the peer needs, and findings about rules that allow more.
 
         :param peers: its addresses; none: those of the settings in force.
@@ -293,6 +286,11 @@ def state() -> _State:
     return app_state
 
 
+def firewall(peers: Sequence[str] = ()) -> FirewallReport:
+    """Return the current app's firewall report; see :meth:`HSMXCluster.firewall`."""
+    return firewall_report(peers)
+
+
 def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     """Return the agent's configuration for the current app.
 
@@ -331,7 +329,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
 def _services_json(app_state: _State, hook_runner: Sequence[str]) -> str:
     """Return services, hooks and checks as JSON; empty if there are none."""
-    registered = [entry.declaration for entry in app_state.hooks]
+    registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
         registered = [entry for entry in registered if entry.number < 0]

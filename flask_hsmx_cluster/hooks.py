@@ -23,9 +23,9 @@ from .services.config import Check, Hook
 log = logging.getLogger(__name__)
 log.addFilter(logs.sanitise)  # this process logs as the host app has set it up
 #: Polling interval for finished calls, s.
-REAP_INTERVAL_S = 0.02
+REAP_EVERY_S = 0.02
 #: Grace period after the time limit before a process is killed, s.
-KILL_DELAY_S = 0.1
+KILLED_AFTER_S = 0.1
 
 Step = Literal["before_active", "after_active", "before_passive", "after_passive"]
 
@@ -55,7 +55,7 @@ class Registered:
     """A hook or a check, and the callable if it is one."""
 
     function: Callable[..., object] | None
-    declaration: Hook | Check
+    stated: Hook | Check
 
 
 class _RoleChangeJson(TypedDict):
@@ -90,7 +90,7 @@ class HookRunner:
         """Serve until the connection is closed. The first message says that the app is loaded."""
         self._reply(0, "")
         while True:
-            ready, _, _ = select.select([self._connection], [], [], REAP_INTERVAL_S if self._running else None)
+            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
             self._reap()
             if not ready:
                 continue
@@ -103,7 +103,7 @@ class HookRunner:
                     self._call(message)
                 finally:  # the child must never return into this loop
                     os._exit(1)
-            self._running[pid] = message["id"], time.monotonic() + message["limit_s"] + KILL_DELAY_S
+            self._running[pid] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
         for pid in self._running:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from sqlalchemy import MetaData
 
@@ -23,7 +24,7 @@ class HostDatabase:
     :param declarations: the declarations made with :meth:`HSMXCluster.scope`, by table.
     """
 
-    db: object
+    db: Any
     metadata: MetaData | None
     declarations: Mapping[str, Declaration]
     configured_url: str | None

@@ -12,7 +12,7 @@ from flask import Flask
 from flask.testing import FlaskClient
 from sqlalchemy.exc import InternalError
 
-from flask_hsmx_cluster.extension import state
+from flask_hsmx_cluster.replication.host_app import host_database
 from sample_app.firmware import create_app, network
 from sample_app.firmware.models import db
 from sample_app.firmware.navigation import NAVIGATION
@@ -215,7 +215,7 @@ def test_two_gateways_are_seeded_alike_but_for_what_is_their_own(tmp_path: Path)
 
 def test_what_the_firmware_shares(firmware: Flask) -> None:
     with firmware.app_context():
-        found = state().coverage()
+        found = host_database().coverage()
     kinds = {table.name.removeprefix("public."): table.kind for table in found.tables}
     assert len(kinds) == len(db.metadata.tables) >= 14
     assert {name for name, kind in kinds.items() if kind == "local"} == {

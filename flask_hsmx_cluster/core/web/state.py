@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
@@ -26,8 +25,6 @@ Action = Literal["view", "administer"]
 Permission = Callable[[Action], bool]
 #: Returns the name of the present request's user; None or empty if there is none.
 UserName = Callable[[], str | None]
-#: Events fetched per request.
-EVENT_PAGE_SIZE = 100
 Part = TypeVar("Part")
 #: The key in ``app.extensions``.
 EXTENSION_KEY = "hsmx_cluster"
@@ -56,6 +53,7 @@ class AppState:
 
     config: AppConfig
     client: ControlClient
+    event_feed: EventFeed
     permission: Permission | None
     user: UserName
     parts: Sequence[object]
@@ -98,10 +96,6 @@ class AppState:
             except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
-
-    @cached_property
-    def event_feed(self) -> EventFeed:
-        return EventFeed(self.client, EVENT_PAGE_SIZE)
 
     def send_events(self, after: int | None) -> int:
         """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
