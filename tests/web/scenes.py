@@ -86,7 +86,7 @@ def failed_over(agent: FakeAgent) -> None:
     agent.peer = {**peer_status(), "role": "active"}
     agent.data = following_status()
     agent.files = files(files_tree("synchronised"))
-    agent.health = [{"key": "no_carrier_0", "text": fault}]
+    agent.health = [{"key": "no_carrier_0", "text": fault, "moves": True}]
     agent.readiness = unready(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
     agent.alarms = [
         alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.", "Check its cable and switch port.", 12.0)
