@@ -2,7 +2,7 @@
 
 They are part of the settings (:class:`..settings.model.Settings`), so that either gateway's page can change both. Yet
 each belongs to one gateway: it is keyed by node id, and only that gateway's agent touches it. A port that is not named
-here is its gateway's own business.
+here is not managed by the cluster.
 """
 
 from __future__ import annotations

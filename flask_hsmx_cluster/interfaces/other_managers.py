@@ -23,15 +23,15 @@ from ..linux.ports import forwards
 from ..sentence import Sentence
 from ..settings.model import Settings
 
-#: Bytes read of a file, files looked at in a directory, processes looked at.
+#: Limits of the search: bytes per file, files per directory, and processes.
 MAX_BYTES = 64 * 1024
 MAX_FILES = 256
 MAX_PROCESSES = 8192
 #: Characters of one manager's files that are searched for addresses.
 MAX_SEARCHED = 1024 * 1024
-#: Daemons, by the name that the kernel has of them (15 characters).
+#: Daemons, by their process name in the kernel (15 characters).
 _DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkManager"}
-#: States in which networkd has nothing to do with a port, or not yet.
+#: States of a port that networkd does not manage, or not yet.
 _NOT_MANAGED = {"", "unmanaged", "pending", "initialized", "linger"}
 _NETWORKD_DIRECTORIES = ("etc/systemd", "run/systemd", "usr/local/lib/systemd", "usr/lib/systemd", "lib/systemd")
 #: Files that list addresses of ports, by program.
@@ -308,7 +308,7 @@ def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager
 
 
 def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[Finding]:
-    """Does anything else take away shared addresses, or add them?
+    """Warn of other programs that remove or add shared addresses.
 
     :param routes: there are shared routes.
     """
@@ -350,7 +350,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
 
 
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
-    """Would this gateway forward what guests send it because of its router advertisements?"""
+    """Warn of a port that sends router advertisements but does not forward packets."""
     for name in topology.advertised_of(settings):
         if forwards(name, 6) is False:
             yield Finding(

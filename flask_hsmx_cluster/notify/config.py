@@ -9,9 +9,9 @@ from ..core.settings.notify import FORMATS as FORMATS
 from ..core.settings.notify import HIDDEN_PATH as HIDDEN_PATH
 from ..core.settings.notify import KEY as KEY
 from ..core.settings.notify import KINDS as KINDS
-from ..core.settings.notify import LONGEST as LONGEST
 from ..core.settings.notify import MAX_RECIPIENTS as MAX_RECIPIENTS
 from ..core.settings.notify import MAX_TARGETS as MAX_TARGETS
+from ..core.settings.notify import MAX_TEXT_LENGTH as MAX_TEXT_LENGTH
 from ..core.settings.notify import MAX_URL_LENGTH as MAX_URL_LENGTH
 from ..core.settings.notify import REMIND_H as REMIND_H
 from ..core.settings.notify import REPEAT_MIN as REPEAT_MIN

@@ -61,7 +61,7 @@ def check_peer(settings: Settings, name: str, protocol: int) -> list[Finding]:
                 "than %(n)s characters.",
                 name=name,
                 target=target.name,
-                n=config.LONGEST,
+                n=config.MAX_TEXT_LENGTH,
             ),
             Sentence("Update %(name)s first.", name=name),
             f"{KEY}.{at}.address",
@@ -74,7 +74,7 @@ def check_peer(settings: Settings, name: str, protocol: int) -> list[Finding]:
 def check_sizes(row: Mapping[str, object], where: str) -> Iterator[Finding]:
     """Check a typed target against the limits, before it is read as a :class:`Target`."""
     for key, value in row.items():
-        limit = config.MAX_URL_LENGTH if key == "address" else config.LONGEST
+        limit = config.MAX_URL_LENGTH if key == "address" else config.MAX_TEXT_LENGTH
         texts = value if isinstance(value, list) else [value]
         if any(isinstance(text, str) and len(text) > limit for text in texts):
             text = Sentence("The value of %(field)s is longer than %(n)s characters.", field=key, n=limit)

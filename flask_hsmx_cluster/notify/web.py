@@ -41,7 +41,7 @@ TARGETS = NamedEntries[TargetJson](
     missing=lambda name: _("There is no notification target %(name)s.", name=name),
     taken=lambda name: _("A target named %(name)s already exists.", name=name),
 )
-_trim_text = trimmed(config.LONGEST + 1)
+_trim_text = trimmed(config.MAX_TEXT_LENGTH + 1)
 _trim_url = trimmed(config.MAX_URL_LENGTH + 1)
 #: :func:`check_target` checks the values, and names the field that is wrong.
 _UncheckedTarget = Annotated[TargetJson, read_object]

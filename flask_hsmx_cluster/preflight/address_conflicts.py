@@ -21,7 +21,7 @@ Probe = Callable[[str, str, float], list[str]]
 
 
 def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe) -> Iterator[Finding]:
-    """Does anybody answer for a virtual IP that shall be ours?
+    """Check that no other machine answers for a new virtual IP.
 
     :param virtual_ips: each with its place in the settings.
     """
@@ -78,9 +78,9 @@ ProbeMany = Callable[[Mapping[str, Sequence[str]]], Mapping[tuple[str, str], Seq
 
 
 def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -> Iterator[Finding]:
-    """Does anybody answer for an address of a network, or an alias, that shall be ours?
+    """Check that no other machine answers for the address of a new network or alias.
 
-    :param new: each with its place in the settings; of a port the first :data:`MAX_PROBED` are looked for.
+    :param new: each with its place in the settings; the first :data:`MAX_PROBED` of each port are probed.
     """
     wanted: dict[str, list[str]] = {}
     for _where, entry in new:
@@ -126,7 +126,7 @@ def check_own_addresses(
 
     :param present: the settings in force here; ``peer_settings``: those that the other gateway is known to have.
     :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
-    :param probe: asks the wire on this gateway's ports.
+    :param probe: probes on this gateway's ports.
     """
     owners = {
         str(address.ip): (node.node_id, port)

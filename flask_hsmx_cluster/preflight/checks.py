@@ -51,7 +51,7 @@ def check_disk(state_dir: str) -> Iterator[Finding]:
 
 
 def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Finding]:
-    """Can the heartbeat port be used on these own addresses?"""
+    """Check that the heartbeat port is free on these own addresses."""
     for address in addresses:
         try:
             with socket.socket(_address_family(address), socket.SOCK_DGRAM) as probe:
@@ -90,7 +90,7 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[PortJson], j
 
 
 def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
-    """Is either gateway in a cluster already?"""
+    """Check that neither gateway is in a cluster already."""
     if own_in_cluster:
         yield Finding(
             "already_in_cluster",
@@ -106,7 +106,7 @@ def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
 
 
 def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
-    """Do both understand a common protocol, and run the same firmware and heartbeat port?"""
+    """Check that both gateways have a protocol in common, and the same firmware and heartbeat port."""
     common = min(own.protocol, peer.protocol)
     if common < max(own.protocol_least, peer.protocol_least):
         older = own if own.protocol < peer.protocol else peer
@@ -149,7 +149,7 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
 
 
 def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
-    """Do the wall clocks agree? Nothing is decided by them, but event logs are read side by side."""
+    """Check that the wall clocks agree. No decision depends on them, but people compare the event logs."""
     difference_s = peer.wall_s - own_wall_s
     if abs(difference_s) > MAX_CLOCK_DIFFERENCE_S:
         yield Finding(
@@ -165,13 +165,13 @@ def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
 
 
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
-    """Do the settings make sense on both? A missing port of a virtual IP is :func:`check_port_names`' business."""
+    """Validate the settings for both gateways. :func:`check_port_names` reports a missing port of a virtual IP."""
     findings = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
     return [item for item in findings if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
 
 
 def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Finding]:
-    """Does the port of each virtual IP exist on both gateways?"""
+    """Check that the port of each virtual IP exists on both gateways."""
     for at, vip in enumerate(settings.virtual_ips):
         for gateway in (own, peer):
             names = sorted(port["name"] for port in gateway.ports)
@@ -193,7 +193,7 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
 
 
 def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iterator[Finding]:
-    """Does this gateway see the creator, and nobody else, behind each virtual IP?"""
+    """Check that the cluster's creator, and no other machine, answers for each virtual IP."""
     macs = {port["name"]: port["mac"] for port in creator.ports}
     for at, vip in enumerate(settings.virtual_ips):
         try:
@@ -229,7 +229,7 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
 
 
 def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
-    """Can the peer's web app be reached over each link?"""
+    """Check that the peer's web app can be reached over each link."""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
             yield Finding(
@@ -261,7 +261,7 @@ def check_heartbeats(
     heard: Sequence[str],
     peer_heard: Sequence[str],
 ) -> Iterator[Finding]:
-    """Did test datagrams arrive over each link, in each direction?
+    """Check that test datagrams have arrived over each link, in each direction.
 
     :param heard: kinds of links over which this gateway heard the other.
     :param peer_heard: kinds of links over which the other heard this one.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from flask import Blueprint, redirect, url_for
 from wtforms import Field
@@ -68,13 +68,14 @@ class EntryPage(ABC, Generic[Form]):
             blueprint.add_url_rule(path, endpoint, cls._view(action, endpoint), methods=[method])
 
     @classmethod
-    def _view(cls, action: str, endpoint: str) -> Callable[..., Any]:
+    def _view(cls, action: str, endpoint: str) -> Callable[..., Answer]:
         @needs("view" if action == "index" else "administer")
-        def view(**arguments: str) -> Any:
+        def view(**arguments: str) -> Answer:
             current = if_formed(send(GetSettings()))
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
-            return getattr(cls(current), action)(**arguments)
+            method: Callable[..., Answer] = getattr(cls(current), action)
+            return method(**arguments)
 
         view.__name__ = view.__qualname__ = endpoint  # the host's extensions distinguish views by name
         return view

@@ -1,4 +1,4 @@
-"""The page *Notifications* and ``flask cluster notify``: what they show, take and never tell."""
+"""The page *Notifications* and ``flask cluster notify``: what they show, accept and hide."""
 
 from __future__ import annotations
 
@@ -190,10 +190,20 @@ def test_command_line_manages_targets(app: Flask, with_target: FakeAgent) -> Non
 
 
 def test_other_pages_preserve_targets(client: FlaskClient, with_target: FakeAgent) -> None:
-    from flask_hsmx_cluster.networks.edit import kept
-
+    form = {
+        "base_revision": "1",
+        "enabled": "y",
+        "vip0-address": "10.0.0.101/24",
+        "vip0-port": "lan0",
+        "sync-mine-port": "sync0",
+        "sync-mine-address": "192.168.254.1/30",
+        "sync-other-port": "sync0",
+        "sync-other-address": "192.168.254.2/30",
+    }
+    assert client.post(f"{PREFIX}/", data=form).status_code == 303
     assert with_target.settings is not None
-    assert kept(with_target.settings)["notify"] == [ROW]
+    assert with_target.settings["virtual_ips"][0]["address"] == "10.0.0.101/24"
+    assert with_target.settings["notify"] == [ROW]
 
 
 def test_a_long_url_is_saved_whole(client: FlaskClient, formed: FakeAgent) -> None:

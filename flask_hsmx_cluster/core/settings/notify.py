@@ -23,12 +23,12 @@ SEVERITIES = ("info", "warning", "critical")
 MAX_TARGETS = 8
 MAX_RECIPIENTS = 8
 #: Longest password and other text, characters.
-LONGEST = 200
+MAX_TEXT_LENGTH = 200
 #: Longest address, characters.
 MAX_URL_LENGTH = 2000
-#: From this protocol on, a URL may name its format, and may be longer than :data:`LONGEST`.
+#: From this protocol on, a URL may name its format, and may be longer than :data:`MAX_TEXT_LENGTH`.
 URL_PROTOCOL = 6
-_Text = Annotated[str, printable(LONGEST)]
+_Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
 #: Minimum interval between notifications of one alarm: lowest, default and highest, minutes.
 REPEAT_MIN = (1, 30, 1440)
 #: Interval of reminders: lowest (0: never), default and highest, hours.
@@ -76,7 +76,7 @@ class Target:
     @property
     def protocol(self) -> int:
         """The oldest protocol whose gateways accept this target."""
-        return URL_PROTOCOL if len(self.address) > LONGEST or self.address.partition("#")[2] in FORMATS else 4
+        return URL_PROTOCOL if len(self.address) > MAX_TEXT_LENGTH or self.address.partition("#")[2] in FORMATS else 4
 
     def as_dict(self) -> TargetJson:
         """Return the dict form, with the password."""
