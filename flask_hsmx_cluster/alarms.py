@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
 from .core.health.status import AlarmStatus
 from .sentence import Sentence
@@ -13,9 +13,16 @@ from .sentence import Sentence
 RecordEvent = Callable[[str, str, str], None]
 #: The keys of alarms that report what an operator does on purpose. Nobody is notified of them.
 PLANNED = frozenset({"maintenance", "restart"})
-#: An alarm is news only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
+#: People are notified of an alarm only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
 OUTLIVE_DELAY_S = 30.0
 _SELECTED = float("-inf")
+
+
+class AlarmJson(TypedDict):
+    key: str
+    severity: str
+    text: str
+    remedy: str
 
 
 class Alarm(NamedTuple):
@@ -26,8 +33,8 @@ class Alarm(NamedTuple):
     text: str
     remedy: str = ""
 
-    def as_dict(self) -> dict[str, Any]:
-        return self._asdict()
+    def as_dict(self) -> AlarmJson:
+        return {"key": self.key, "severity": self.severity, "text": self.text, "remedy": self.remedy}
 
 
 class AlarmRegistry:
@@ -72,7 +79,7 @@ class AlarmRegistry:
         return max(0.0, now - self._raised.get(key, (None, now))[1])
 
     def as_dicts(self, now: float) -> list[AlarmStatus]:
-        """Return the alarms as the verb ``status`` shows them."""
+        """Return the alarms as the status shows them."""
         return [
             {
                 "key": alarm.key,

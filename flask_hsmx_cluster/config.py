@@ -168,38 +168,38 @@ class Config:
         :raises ConfigError: names the key at fault.
         """
         _warn_of_unknown_keys(values)
-        state_dir = _directory(values)
-        http_port = _network_port(values, ConfigVars.HTTP_PORT, 80)
+        state_dir = _read_state_dir(values)
+        http_port = _read_network_port(values, ConfigVars.HTTP_PORT, 80)
         return cls(
             state_dir=state_dir,
-            control_socket=_socket(values, state_dir),
-            firmware_version=_firmware(values, firmware_version),
-            node_name=_label(values, ConfigVars.NODE_NAME, socket.gethostname()),
+            control_socket=_read_socket_path(values, state_dir),
+            firmware_version=_read_firmware(values, firmware_version),
+            node_name=_read_label(values, ConfigVars.NODE_NAME, socket.gethostname()),
             http_port=http_port,
-            heartbeat_port=_network_port(values, ConfigVars.HEARTBEAT_PORT, 5555),
-            allowed_uids=_uids(values),
-            database_url=_database(values),
-            synchronous=_yes_or_no(values, ConfigVars.SYNCHRONOUS, True),
-            conntrack=_conntrack(values),
-            passive_internet=_outside(values),
-            services=tuple(_stated(values, ConfigVars.SERVICES, service_from)),
-            hooks=tuple(_stated(values, ConfigVars.HOOKS, hook_from)),
-            guest_checks=tuple(_stated(values, ConfigVars.GUEST_CHECKS, guest_check_from)),
-            url_prefix=_prefix(values, register_blueprint),
-            base_template=_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
-            network_settings_url=_link(values, ConfigVars.NETWORK_SETTINGS_URL),
-            firewall_url=_link(values, ConfigVars.FIREWALL_URL),
-            pppd=_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
-            own_addresses=_one_of(values, ConfigVars.OWN_ADDRESSES, "agent", "host"),
-            local_interfaces=_one_of(values, ConfigVars.LOCAL_INTERFACES, "wan", "lan"),
-            metrics_token=_token(values),
-            public_health=_yes_or_no(values, ConfigVars.PUBLIC_HEALTH, False),
-            firewall=_one_of(values, ConfigVars.FIREWALL, "off", "table"),
-            files=_files(values, state_dir, http_port),
-            https=_https(values),
-            arbiter=_arbiter(values),
-            log_level=_level(values),
-            language=_one_of(values, ConfigVars.LANGUAGE, *LANGUAGES),
+            heartbeat_port=_read_network_port(values, ConfigVars.HEARTBEAT_PORT, 5555),
+            allowed_uids=_read_uids(values),
+            database_url=_read_database_url(values),
+            synchronous=_read_bool(values, ConfigVars.SYNCHRONOUS, True),
+            conntrack=_read_conntrack(values),
+            passive_internet=_read_passive_internet(values),
+            services=tuple(_read_entries(values, ConfigVars.SERVICES, service_from)),
+            hooks=tuple(_read_entries(values, ConfigVars.HOOKS, hook_from)),
+            guest_checks=tuple(_read_entries(values, ConfigVars.GUEST_CHECKS, guest_check_from)),
+            url_prefix=_read_url_prefix(values, register_blueprint),
+            base_template=_read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
+            network_settings_url=_read_url(values, ConfigVars.NETWORK_SETTINGS_URL),
+            firewall_url=_read_url(values, ConfigVars.FIREWALL_URL),
+            pppd=_read_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
+            own_addresses=_read_choice(values, ConfigVars.OWN_ADDRESSES, "agent", "host"),
+            local_interfaces=_read_choice(values, ConfigVars.LOCAL_INTERFACES, "wan", "lan"),
+            metrics_token=_read_metrics_token(values),
+            public_health=_read_bool(values, ConfigVars.PUBLIC_HEALTH, False),
+            firewall=_read_choice(values, ConfigVars.FIREWALL, "off", "table"),
+            files=_read_files(values, state_dir, http_port),
+            https=_read_https(values),
+            arbiter=_read_arbiter(values),
+            log_level=_read_log_level(values),
+            language=_read_choice(values, ConfigVars.LANGUAGE, *LANGUAGES),
         )
 
     def firmware(self) -> str:
@@ -210,7 +210,7 @@ class Config:
         except ClusterError:
             raise
         except Exception as error:  # the host's code
-            raise _refuse(
+            raise _config_error(
                 ConfigVars.FIRMWARE_VERSION,
                 f"cannot be had: {type(error).__name__}: {error!s:.200}.",
                 "The agent's user must be able to read it, too.",
@@ -231,37 +231,37 @@ def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
 
 def _without_prefix(key: str) -> str | None:
     """Return what follows ``HSMX_CLUSTER_`` or a misspelling of it; None for any other key."""
-    words = re.split("[_-]", key.upper())
+    parts = re.split("[_-]", key.upper())
     for count in (1, 2):
-        if len(words) > count and get_close_matches("".join(words[:count]), ["HSMXCLUSTER"], cutoff=0.85):
-            return "_".join(words[count:])
+        if len(parts) > count and get_close_matches("".join(parts[:count]), ["HSMXCLUSTER"], cutoff=0.85):
+            return "_".join(parts[count:])
     return None
 
 
-def _refuse(key: str, problem: str, remedy: str) -> ConfigError:
+def _config_error(key: str, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{key} {problem}", remedy)
 
 
-def _text(values: Mapping[str, Any], key: str, default: str) -> str:
+def _read_text(values: Mapping[str, Any], key: str, default: str) -> str:
     value = values.get(key)
     if value is None or value == "":
         return default
     if not isinstance(value, str | Path):
-        raise _refuse(key, f"must be a text, not {value!r:.60}.", "Quote it.")
+        raise _config_error(key, f"must be a text, not {value!r:.60}.", "Quote it.")
     return str(value)
 
 
-def _label(values: Mapping[str, Any], key: str, default: str) -> str:
-    text = _text(values, key, default)
+def _read_label(values: Mapping[str, Any], key: str, default: str) -> str:
+    text = _read_text(values, key, default)
     if len(text) > 64 or not text.isprintable():
-        raise _refuse(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
+        raise _config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
     return text
 
 
-def _path(values: Mapping[str, Any], key: str, default: str) -> Path:
-    path = Path(_text(values, key, default))
+def _read_path(values: Mapping[str, Any], key: str, default: str) -> Path:
+    path = Path(_read_text(values, key, default))
     if not path.is_absolute() or not str(path).isprintable():
-        raise _refuse(
+        raise _config_error(
             key,
             f"must be an absolute path of printable characters, not {str(path)!r:.60}.",
             "The web app and the agent may be started in different directories.",
@@ -269,15 +269,15 @@ def _path(values: Mapping[str, Any], key: str, default: str) -> Path:
     return path
 
 
-def _directory(values: Mapping[str, Any]) -> Path:
-    return _path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
+def _read_state_dir(values: Mapping[str, Any]) -> Path:
+    return _read_path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
 
 
-def _socket(values: Mapping[str, Any], state_dir: Path) -> Path:
+def _read_socket_path(values: Mapping[str, Any], state_dir: Path) -> Path:
     key = ConfigVars.CONTROL_SOCKET
-    path = _path(values, key, str(state_dir / "agent.sock"))
+    path = _read_path(values, key, str(state_dir / "agent.sock"))
     if len(bytes(path)) > _SOCKET_PATH_MAX:
-        raise _refuse(
+        raise _config_error(
             key,
             f"is longer than the {_SOCKET_PATH_MAX} bytes that a Unix socket's path may have.",
             f"Set it, or {ConfigVars.STATE_DIR} which it comes from, to a shorter path.",
@@ -285,20 +285,20 @@ def _socket(values: Mapping[str, Any], state_dir: Path) -> Path:
     return path
 
 
-def _firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> FirmwareVersion:
+def _read_firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> FirmwareVersion:
     key = ConfigVars.FIRMWARE_VERSION
     version = values.get(key) if given is None else given
     if version is None or version == "":
-        raise _refuse(key, "is not set.", "State the firmware's version: gateways compare it before they pair.")
+        raise _config_error(key, "is not set.", "State the firmware's version: gateways compare it before they pair.")
     if callable(version):
-        asked: Callable[[], str] = version
-        return asked
+        get_version: Callable[[], str] = version
+        return get_version
     return _checked_firmware(version)
 
 
 def _checked_firmware(version: object) -> str:
     if not isinstance(version, str) or not 0 < len(version) <= 64 or not version.isprintable():
-        raise _refuse(
+        raise _config_error(
             ConfigVars.FIRMWARE_VERSION,
             f"must be a text of 1 to 64 characters, not {version!r:.60}.",
             "For example '5.2.03'.",
@@ -306,18 +306,20 @@ def _checked_firmware(version: object) -> str:
     return version
 
 
-def _whole(key: str, value: object, lowest: int, highest: int) -> int:
+def _check_integer(key: str, value: object, lowest: int, highest: int) -> int:
     number = int(value) if isinstance(value, str) and re.fullmatch("[0-9]{1,10}", value.strip(), re.ASCII) else value
     if not isinstance(number, int) or isinstance(number, bool) or not lowest <= number <= highest:
-        raise _refuse(key, f"must be a whole number from {lowest} to {highest}, not {value!r:.60}.", "Correct it.")
+        raise _config_error(
+            key, f"must be a whole number from {lowest} to {highest}, not {value!r:.60}.", "Correct it."
+        )
     return number
 
 
-def _network_port(values: Mapping[str, Any], key: str, default: int) -> int:
-    return _whole(key, values.get(key, default), 1, 65535)
+def _read_network_port(values: Mapping[str, Any], key: str, default: int) -> int:
+    return _check_integer(key, values.get(key, default), 1, 65535)
 
 
-def _yes_or_no(values: Mapping[str, Any], key: str, default: bool) -> bool:
+def _read_bool(values: Mapping[str, Any], key: str, default: bool) -> bool:
     value = values.get(key)
     if value is None or value == "":
         return default
@@ -325,11 +327,11 @@ def _yes_or_no(values: Mapping[str, Any], key: str, default: bool) -> bool:
     if word in ("true", "false"):
         return bool(word == "true")
     if not isinstance(word, bool):
-        raise _refuse(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
+        raise _config_error(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
     return word
 
 
-def _list(values: Mapping[str, Any], key: str) -> object:
+def _read_list(values: Mapping[str, Any], key: str) -> object:
     """Return a list that may be a text: JSON, or items with commas or spaces between. The caller checks the items."""
     given = values.get(key) or ()
     if not isinstance(given, str):
@@ -340,36 +342,36 @@ def _list(values: Mapping[str, Any], key: str) -> object:
     try:
         return json.loads(given)
     except (ValueError, RecursionError):
-        raise _refuse(
+        raise _config_error(
             key, f"is not valid JSON: {given!r:.60}.", "Put texts in double quotes, and close the list."
         ) from None
 
 
-def _conntrack(values: Mapping[str, Any]) -> str:
+def _read_conntrack(values: Mapping[str, Any]) -> str:
     """Return conntrackd's path, or its bare name if it is to be searched for; empty if disabled."""
     key = ConfigVars.CONNTRACK
     value = values.get(key)
     if value in (None, "", True, "on"):
         return "conntrackd"
-    return "" if value in (False, "off") else str(_path(values, key, ""))
+    return "" if value in (False, "off") else str(_read_path(values, key, ""))
 
 
-def _outside(values: Mapping[str, Any]) -> str:
+def _read_passive_internet(values: Mapping[str, Any]) -> str:
     key = ConfigVars.PASSIVE_INTERNET
-    text = _text(values, key, "")
+    text = _read_text(values, key, "")
     host, _, port = text.rpartition(":")
     if text and not (
         re.fullmatch(r"[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]+\]", host)
         and re.fullmatch("[0-9]{1,5}", port)
         and 0 < int(port) < 65536
     ):
-        raise _refuse(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
+        raise _config_error(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
     return text
 
 
-def _https(values: Mapping[str, Any]) -> str:
+def _read_https(values: Mapping[str, Any]) -> str:
     key = ConfigVars.HTTPS
-    text = _text(values, key, "")
+    text = _read_text(values, key, "")
     if text:
         host, _, port = text.rpartition(":")
         try:
@@ -378,22 +380,26 @@ def _https(values: Mapping[str, Any]) -> str:
         except ValueError:
             fits = None
         if not fits:
-            raise _refuse(key, f"must be ADDRESS:PORT of this gateway, not {text!r:.60}.", "For example 127.0.0.1:443.")
+            raise _config_error(
+                key, f"must be ADDRESS:PORT of this gateway, not {text!r:.60}.", "For example 127.0.0.1:443."
+            )
     return text
 
 
-def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
+def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     key = ConfigVars.ARBITER
-    endpoints = _list(values, key)
+    endpoints = _read_list(values, key)
     files = (ConfigVars.ARBITER_CA, ConfigVars.ARBITER_CERTIFICATE, ConfigVars.ARBITER_KEY)
-    required = _yes_or_no(values, ConfigVars.ARBITER_REQUIRED, False)
+    required = _read_bool(values, ConfigVars.ARBITER_REQUIRED, False)
     if not endpoints:
-        stated = [name for name in files if values.get(name)] + [ConfigVars.ARBITER_REQUIRED] * required
-        if stated:
-            raise _refuse(stated[0], f"has no effect without {key}.", f"Set {key}, or remove {stated[0]}.")
+        given_keys = [name for name in files if values.get(name)] + [ConfigVars.ARBITER_REQUIRED] * required
+        if given_keys:
+            raise _config_error(
+                given_keys[0], f"has no effect without {key}.", f"Set {key}, or remove {given_keys[0]}."
+            )
         return None
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
-        raise _refuse(
+        raise _config_error(
             key,
             f"must be a list of at most {MOST_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
@@ -402,123 +408,123 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
         try:
             address_of(endpoint)
         except (ValueError, TypeError, AttributeError):
-            raise _refuse(
+            raise _config_error(
                 key,
                 f"must be https://ADDRESS:PORT with a numeric address, not {endpoint!r:.60}.",
                 "For example https://192.0.2.7:2379.",
             ) from None
     for name in files:
         if not values.get(name):
-            raise _refuse(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
-    ca, certificate, secret = (str(_path(values, name, "")) for name in files)
+            raise _config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
+    ca, certificate, secret = (str(_read_path(values, name, "")) for name in files)
     return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
 
 
-def _uids(values: Mapping[str, Any]) -> tuple[int, ...]:
+def _read_uids(values: Mapping[str, Any]) -> tuple[int, ...]:
     key = ConfigVars.ALLOWED_UIDS
-    given = _list(values, key)
+    given = _read_list(values, key)
     if isinstance(given, int):
         given = [given]
     if not isinstance(given, Iterable):
-        raise _refuse(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
-    return tuple(_whole(key, uid, 0, 2**32 - 2) for uid in given)
+        raise _config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
+    return tuple(_check_integer(key, uid, 0, 2**32 - 2) for uid in given)
 
 
-def _database(values: Mapping[str, Any]) -> str | None:
+def _read_database_url(values: Mapping[str, Any]) -> str | None:
     url = values.get(ConfigVars.DATABASE_URL) or None
     if url is None:
         return None
     try:
-        found = make_url(url)
+        parsed_url = make_url(url)
     except (ArgumentError, ValueError, TypeError):
         # The value is not repeated: it holds a password.
-        raise _refuse(
+        raise _config_error(
             ConfigVars.DATABASE_URL,
             "is not an SQLAlchemy URL.",
             "For example postgresql+psycopg://user:password@/name.",
         ) from None
-    if found.get_backend_name() == "postgres":  # libpq takes this, SQLAlchemy does not
-        url = found.set(drivername=found.drivername.replace("postgres", "postgresql", 1))
+    if parsed_url.get_backend_name() == "postgres":  # libpq takes this, SQLAlchemy does not
+        url = parsed_url.set(drivername=parsed_url.drivername.replace("postgres", "postgresql", 1))
     return url if isinstance(url, str) else str(url.render_as_string(hide_password=False))
 
 
-def _files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
-    trees: tuple[Tree, ...] = tuple(_stated(values, ConfigVars.FILES, tree_from))
+def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
+    trees: tuple[Tree, ...] = tuple(_read_entries(values, ConfigVars.FILES, tree_from))
     try:
         check_together(trees)
     except ConfigError as error:
-        raise _refuse(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
+        raise _config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
     for tree in trees:
         # a link may lead there
         path = Path(tree.path).resolve()
         state = state_dir.resolve()
         if path == state or path in state.parents or state in path.parents:
             why = f"cannot be used: {tree.path} and {ConfigVars.STATE_DIR} ({state_dir}) lie in one another."
-            raise _refuse(ConfigVars.FILES, why, "The state directory holds keys, and is each gateway's own.")
+            raise _config_error(ConfigVars.FILES, why, "The state directory holds keys, and is each gateway's own.")
     ports = {
-        ConfigVars.SSH_PORT: _network_port(values, ConfigVars.SSH_PORT, 22),
-        ConfigVars.RSYNC_PORT: _network_port(values, ConfigVars.RSYNC_PORT, 873),
+        ConfigVars.SSH_PORT: _read_network_port(values, ConfigVars.SSH_PORT, 22),
+        ConfigVars.RSYNC_PORT: _read_network_port(values, ConfigVars.RSYNC_PORT, 873),
     }
     for key, port in ports.items() if trees else ():
         if port == http_port:
-            raise _refuse(key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port.")
+            raise _config_error(key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port.")
     if trees and len(set(ports.values())) < len(ports):
-        raise _refuse(ConfigVars.RSYNC_PORT, f"is the same as {ConfigVars.SSH_PORT}.", "Give each its own port.")
-    host_key = _path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
-    every_s = _whole(ConfigVars.FILES_EVERY, values.get(ConfigVars.FILES_EVERY, 60), 5, 86400)
+        raise _config_error(ConfigVars.RSYNC_PORT, f"is the same as {ConfigVars.SSH_PORT}.", "Give each its own port.")
+    host_key = _read_path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
+    every_s = _check_integer(ConfigVars.FILES_EVERY, values.get(ConfigVars.FILES_EVERY, 60), 5, 86400)
     return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
 
 
-def _stated(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:
+def _read_entries(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:
     given = values.get(key) or ()
     try:
-        stated = json.loads(given.removeprefix("\ufeff")) if isinstance(given, str) else given
+        entries = json.loads(given.removeprefix("\ufeff")) if isinstance(given, str) else given
     except (ValueError, RecursionError):
-        stated = None
-    if not isinstance(stated, list | tuple):
-        raise _refuse(key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON.")
-    for entry in stated:
+        entries = None
+    if not isinstance(entries, list | tuple):
+        raise _config_error(key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON.")
+    for entry in entries:
         try:
             yield read(entry)
         except ConfigError as error:
-            raise _refuse(key, f"cannot be used: {error.message}", error.remedy) from None
+            raise _config_error(key, f"cannot be used: {error.message}", error.remedy) from None
 
 
-def _prefix(values: Mapping[str, Any], register_blueprint: bool) -> str:
+def _read_url_prefix(values: Mapping[str, Any], register_blueprint: bool) -> str:
     key = ConfigVars.URL_PREFIX
-    prefix = _text(values, key, "/network/cluster")
+    prefix = _read_text(values, key, "/network/cluster")
     if values.get(key) and not register_blueprint:
-        raise _refuse(
+        raise _config_error(
             key,
             "has no effect with register_blueprint=False.",
             "Remove it and give url_prefix to app.register_blueprint(cluster.blueprint, ...).",
         )
     if re.fullmatch("(/[A-Za-z0-9._~-]+)+", prefix) is None:
-        raise _refuse(
+        raise _config_error(
             key, f"must be words with a slash before each, not {prefix!r:.60}.", "For example /network/cluster."
         )
     return prefix
 
 
-def _link(values: Mapping[str, Any], key: str) -> str:
-    url = _text(values, key, "")
+def _read_url(values: Mapping[str, Any], key: str) -> str:
+    url = _read_text(values, key, "")
     if url and not (url.startswith(("/", "http://", "https://")) and url.isprintable()):
-        raise _refuse(key, f"must be a path or a web address, not {url!r:.60}.", "For example /network/settings.")
+        raise _config_error(key, f"must be a path or a web address, not {url!r:.60}.", "For example /network/settings.")
     return url
 
 
-def _one_of(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:
-    word = _text(values, key, default)
+def _read_choice(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:
+    word = _read_text(values, key, default)
     if word not in (default, *others):
-        raise _refuse(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
+        raise _config_error(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
     return word
 
 
-def _token(values: Mapping[str, Any]) -> str:
+def _read_metrics_token(values: Mapping[str, Any]) -> str:
     key = ConfigVars.METRICS_TOKEN
     token = values.get(key) or ""
     if not isinstance(token, str) or (token and re.fullmatch(r"[A-Za-z0-9._~+/=-]{16,200}", token) is None):
-        raise _refuse(
+        raise _config_error(
             key,
             "must be a text of 16 to 200 letters, digits and signs of base64.",
             "For example what `openssl rand -hex 16` prints.",
@@ -526,8 +532,10 @@ def _token(values: Mapping[str, Any]) -> str:
     return token
 
 
-def _level(values: Mapping[str, Any]) -> str:
-    level = _text(values, ConfigVars.LOG_LEVEL, "INFO").upper()
+def _read_log_level(values: Mapping[str, Any]) -> str:
+    level = _read_text(values, ConfigVars.LOG_LEVEL, "INFO").upper()
     if level not in _LOG_LEVELS:
-        raise _refuse(ConfigVars.LOG_LEVEL, f"must not be {level!r:.60}.", f"Use one of {', '.join(_LOG_LEVELS)}.")
+        raise _config_error(
+            ConfigVars.LOG_LEVEL, f"must not be {level!r:.60}.", f"Use one of {', '.join(_LOG_LEVELS)}."
+        )
     return level

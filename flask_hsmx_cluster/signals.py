@@ -91,7 +91,7 @@ BY_KIND = {
 _EVENT_KEYWORDS = ("kind", "severity", "text", "evidence", "at", "node", "id")
 
 
-def send_event(sender: Any, event: Mapping[str, Any]) -> None:
+def send_event(sender: object, event: Mapping[str, Any]) -> None:
     """Send the signals of one event."""
     keywords = {name: event[name] for name in _EVENT_KEYWORDS if name in event}
     event_recorded.send(sender, **keywords)

@@ -8,7 +8,7 @@ from typing import TypedDict
 from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status, VirtualIPStatus
 from ..core.health.text import describe_link, describe_path_state, describe_role
 from ..core.i18n.formats import strip_prefix_length
-from ..text import status as words
+from ..text import status as status_text
 from ..translate import gettext as _
 from ..translate import ngettext
 
@@ -82,7 +82,7 @@ def draw_diagram(status: Status) -> Diagram:
 def describe_diagram(status: Status) -> str:
     """Return the diagram's text alternative."""
     links = [f"{cable['name']}: {describe_path_state(cable['state'])}." for cable in draw_diagram(status)["cables"]]
-    return " ".join([*words.list_details(status), *links]) or words.describe_headline(status)
+    return " ".join([*status_text.list_details(status), *links]) or status_text.describe_headline(status)
 
 
 def _draw_network(status: Status) -> GuestNetwork:

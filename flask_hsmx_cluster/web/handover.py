@@ -37,15 +37,15 @@ def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
         _ADDRESS_SOURCES.append(source)
 
 
-def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = False) -> Answer:
+def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> Answer:
     """Carry out an action, and lead to its confirmation.
 
-    :param act: calls the agent, and returns the confirmation.
-    :param then: the endpoint of the next page.
+    :param action: calls the agent, and returns the confirmation.
+    :param next_view: the endpoint of the next page.
     :param of_gateway: the action concerns the gateway that showed the form, and is still wanted if that is passive now.
     """
     formerly_active = request.form.get("active", "")[:32]
-    next_page = url_for(then, moved_from=formerly_active or None)
+    next_page = url_for(next_view, moved_from=formerly_active or None)
     if formerly_active:
         status = send(GetStatus())
         serving = active_gateway(status)
@@ -59,8 +59,8 @@ def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = Fal
         will_move = status["readiness"]["ready"] or "force" in request.form
         if "watched" not in request.form and will_move and moves_with_role(status, connected_addresses()):
             refresh = {"Refresh": f"{NEXT_PAGE_DELAY_S}; url={next_page}"}
-            return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), act)
-    show_message(act())
+            return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), action)
+    show_message(action())
     return redirect(next_page, 303)
 
 
@@ -74,7 +74,7 @@ def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
     return any(strip_prefix_length(address) in addresses for address in moving)
 
 
-def act_after(response: Response, act: Callable[[], object]) -> Response:
+def act_after(response: Response, action: Callable[[], object]) -> Response:
     """Return a response with the status 202 that carries out an action once it is sent. A refusal becomes an event."""
     body = response.get_data()
 
@@ -82,7 +82,7 @@ def act_after(response: Response, act: Callable[[], object]) -> Response:
         yield body
         time.sleep(HEAD_START_S)
         try:
-            act()
+            action()
         except ClusterError as error:
             log.warning("A request was accepted, but then refused: %s %s", error.message, error.remedy)
             with suppress(ClusterError):  # the agent may be gone, or of an earlier version

@@ -75,16 +75,14 @@ def page(template: str, /, **context: Any) -> str:
     context.setdefault("actions", _action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
     context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
-    context |= {
-        "hsmx_navigation": build_menu(context["status"]),
-        "ticking": live.ticking,
-    }
+    context["hsmx_navigation"] = build_menu(context["status"])
+    context["ticking"] = live.ticking
     return render_page(template, **context)
 
 
 def _confirm_lost_handover() -> list[tuple[str, str]]:
     """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
-    if not (former := request.args.get("moved_from")):
+    if not (formerly_active := request.args.get("moved_from")):
         return []
     try:
         serving = active_gateway(send(GetStatus()))
@@ -92,18 +90,13 @@ def _confirm_lost_handover() -> list[tuple[str, str]]:
         return []
     if serving is None:
         return []
-    if serving["id"] != former:
+    if serving["id"] != formerly_active:
         return [("ok", _("%(name)s is active now.", name=serving["name"]))]
-    return [
-        (
-            "warn",
-            _(
-                "%(name)s is still active: no failover has happened. Try again from this gateway's own "
-                "address to see why.",
-                name=serving["name"],
-            ),
-        )
-    ]
+    message = _(
+        "%(name)s is still active: no failover has happened. Try again from this gateway's own address to see why.",
+        name=serving["name"],
+    )
+    return [("warn", message)]
 
 
 def show_message(text: str, severity: Severity = "ok") -> None:

@@ -384,11 +384,11 @@ class FakeAgent(RehearsalVerbs):
     def verb_firewall(self, peers: list[str]) -> Json:
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
-        some = services(firmwares, **self.file_ports)
-        firewall = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
+        port_services = services(firmwares, **self.file_ports)
+        firewall = rules_for(port_services, [Peer(ip_address(address)) for address in peers] or known)
         return {
             "rules": [rule.as_dict() for rule in firewall],
-            "services": [service.as_dict() for service in some],
+            "services": [service.as_dict() for service in port_services],
             "nftables": firewall_rules.nftables(firewall),
             "iptables": firewall_rules.iptables(firewall),
             "firmware": "5.2.03",
@@ -578,9 +578,9 @@ class FakeAgent(RehearsalVerbs):
         return {"sets": self.aside[self._gateway(node)], "database": "hsmx", "node": node or OWN_ID}
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        (gone,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
-        self.aside[node or OWN_ID].remove(gone)
-        return gone
+        (deleted,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
+        self.aside[node or OWN_ID].remove(deleted)
+        return deleted
 
     def verb_verify(self) -> Json:
         self.verified = {**NOT_COMPARED, "under_way": True, "began_at": "2030-05-06T07:08:09+00:00"}
@@ -881,9 +881,16 @@ def data_status(**changes: Any) -> Json:
 
 def following_status(**progress: Any) -> Json:
     """Return the data of a passive gateway that follows, or with ``progress`` is on the way to."""
-    going = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
+    following = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
     streams = [
-        {"name": name, "enabled": True, "worker_pid": 4711, "origin_lsn": "0/1A2B3C8", "error_count": 0}
+        {
+            "name": name,
+            "enabled": True,
+            "worker_pid": 4711,
+            "origin_lsn": "0/1A2B3C8",
+            "reported_lsn": "0/1A2B3C8",
+            "error_count": 0,
+        }
         for name in ("hsmx_cluster", "hsmx_cluster_bulk")
     ]
     return data_status(
@@ -892,7 +899,7 @@ def following_status(**progress: Any) -> Json:
         writable=False,
         synchronous_standby="",
         streams=[] if progress else streams,
-        following=going,
+        following=following,
     )
 
 
