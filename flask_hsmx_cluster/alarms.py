@@ -13,7 +13,7 @@ from .sentence import Sentence
 RecordEvent = Callable[[str, str, str], None]
 #: The keys of alarms that report what an operator does on purpose. Nobody is notified of them.
 PLANNED = frozenset({"maintenance", "restart"})
-#: People are notified of an alarm only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
+#: An alarm is sent only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
 OUTLIVE_DELAY_S = 30.0
 _SELECTED = float("-inf")
 
