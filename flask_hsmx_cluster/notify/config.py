@@ -18,12 +18,14 @@ from ..core.settings.notify import REPEAT_MIN as REPEAT_MIN
 from ..core.settings.notify import SECURITY as SECURITY
 from ..core.settings.notify import SEVERITIES as SEVERITIES
 from ..core.settings.notify import URL_PROTOCOL as URL_PROTOCOL
-from ..core.settings.notify import Target as Target
+from ..core.settings.notify import Target
 from ..core.settings.notify import mail_server as mail_server
 from ..core.settings.notify import masked_address as masked_address
 from ..core.settings.notify import syslog_server as syslog_server
 from ..core.settings.notify import webhook as webhook
 from ..settings.credentials import without_tokens as without_tokens
+
+__all__ = ["Target", "webhook_format"]
 
 #: Host and path of each service's webhooks, by format.
 _SERVICES = {

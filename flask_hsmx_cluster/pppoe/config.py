@@ -4,4 +4,6 @@ from ..core.settings.pppoe import KEY as KEY
 from ..core.settings.pppoe import LONGEST as LONGEST
 from ..core.settings.pppoe import MAX_CONNECTIONS as MAX_CONNECTIONS
 from ..core.settings.pppoe import MTU as MTU
-from ..core.settings.pppoe import Connection as Connection
+from ..core.settings.pppoe import Connection
+
+__all__ = ["Connection"]
