@@ -71,7 +71,7 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
     try:
         for server in (pair.a, pair.b):
             server.create()
-            spoil_home(server.directory)
+            plant_invalid_certificates(server.directory)
             ask_for_passwords(server)
             shutil.copy2(server.data / "pg_hba.conf", server.directory)
             server.start()
@@ -96,7 +96,7 @@ def make_follower(server: PostgresServer) -> None:
         connection.execute(f"CREATE ROLE {FOLLOWER} SUPERUSER LOGIN PASSWORD '{PASSWORD}' IN ROLE {BY_PASSWORD}")
 
 
-def spoil_home(home: Path) -> None:
+def plant_invalid_certificates(home: Path) -> None:
     """Put files there at which libpq fails, if it looks for certificates in this home."""
     (home / ".postgresql").mkdir(parents=True)
     for name in ("postgresql.crt", "postgresql.key", "root.crt", "root.crl"):
@@ -109,16 +109,16 @@ def pair(two_servers: Pair) -> Pair:
 
     Server ``a`` listens on 127.0.0.1 and 127.0.0.3, server ``b`` on 127.0.0.2 and 127.0.0.4.
     """
-    both = (two_servers.a, two_servers.b)
-    for server in both:
+    gateways = (two_servers.a, two_servers.b)
+    for server in gateways:
         server.thaw()
         if not server.running():
             server.start()
-        release(server)
+        reset_server_settings(server)
     # Subscriptions of both go first: a slot that streams cannot be dropped.
-    for server in both:
+    for server in gateways:
         drop_subscriptions(server)
-    for server in both:
+    for server in gateways:
         renew(server)
     return two_servers
 
@@ -147,7 +147,7 @@ def open_to_peer(ready: stock.Ready) -> Iterator[psycopg.Connection[Any]]:
         drop_access(connection)
 
 
-def release(server: PostgresServer) -> None:
+def reset_server_settings(server: PostgresServer) -> None:
     """Undo ``ALTER SYSTEM`` and ``ALTER DATABASE``, so that no write waits for a peer any more and none is ended, and
     let in who was let in at first.
     """
@@ -161,10 +161,10 @@ def release(server: PostgresServer) -> None:
 def drop_subscriptions(server: PostgresServer) -> None:
     """Drop every subscription without asking its publisher."""
     with server.connect(dbname="postgres") as connection:
-        found = connection.execute(
+        row = connection.execute(
             "SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid"
         ).fetchall()
-    for database, name in found:
+    for database, name in row:
         with server.connect(dbname=database) as connection:
             for each in (
                 "ALTER SUBSCRIPTION {} DISABLE",

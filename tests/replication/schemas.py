@@ -226,16 +226,16 @@ class Schema:
         kind = self.random.choice(("insert", "update", "update", "key", "swap", "delete"))
         if kind == "insert" or len(tags) < 2:
             return self.insert(table)
-        one, other = self.random.sample(tags, 2)
+        first, other = self.random.sample(tags, 2)
         if kind == "delete":
-            return f"TRUNCATE {table.name}" if self._sometimes(0.1) else f"DELETE FROM {table.name} WHERE tag = {one}"
+            return f"TRUNCATE {table.name}" if self._sometimes(0.1) else f"DELETE FROM {table.name} WHERE tag = {first}"
         if kind == "swap":  # unique values pass from row to row
-            return f"""CREATE TEMP TABLE was AS SELECT tag, label FROM {table.name} WHERE tag IN ({one}, {other});
-                UPDATE {table.name} SET label = NULL WHERE tag IN ({one}, {other});
-                UPDATE {table.name} AS it SET label = was.label FROM was WHERE it.tag + was.tag = {one + other};
+            return f"""CREATE TEMP TABLE was AS SELECT tag, label FROM {table.name} WHERE tag IN ({first}, {other});
+                UPDATE {table.name} SET label = NULL WHERE tag IN ({first}, {other});
+                UPDATE {table.name} AS it SET label = was.label FROM was WHERE it.tag + was.tag = {first + other};
                 DROP TABLE was"""
         number = next(self._numbers)
         rest = [name for name in table.columns if name not in table.key]
         names = sorted(set(table.key) - {'"kind"'}) if kind == "key" else self.random.sample(rest, 2)
         changes = ", ".join(f"{name} = {value(table.columns[name], number)}" for name in names)
-        return f"UPDATE {table.name} SET {changes} WHERE tag = {one}"
+        return f"UPDATE {table.name} SET {changes} WHERE tag = {first}"

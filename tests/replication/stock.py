@@ -82,7 +82,7 @@ def prepared(servers_directory: Path) -> Iterator[Ready]:
 
 
 @contextmanager
-def seen_from(source: str, port: int) -> Iterator[int]:
+def proxy_from(source: str, port: int) -> Iterator[int]:
     """Give a port whose connections reach the server's port from another address; bytes pass unchanged."""
 
     def carry(inner: socket.socket) -> None:

@@ -43,7 +43,7 @@ CREATE TABLE mirror (id int PRIMARY KEY, own text, peer text);
 
 
 @contextmanager
-def two_sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def two_gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     """Two databases, both passive."""
     a, b = (
         Side(server, own, other, SCOPE, TABLES)
@@ -54,14 +54,14 @@ def two_sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def client(side: Side, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
+def client(gateway: Side, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
     """Connect as the host's firmware does: a plain user, who owns the tables."""
-    return side.server.connect(user=OWNER, **parameters)
+    return gateway.server.connect(user=OWNER, **parameters)
 
 
-def rows(side: Side, query: str) -> list[tuple[Any, ...]]:
-    return side.connection.execute(query.encode()).fetchall()
+def rows(gateway: Side, query: str) -> list[tuple[Any, ...]]:
+    return gateway.connection.execute(query.encode()).fetchall()
 
 
-def contents(side: Side) -> dict[str, list[tuple[Any, ...]]]:
-    return {name: rows(side, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}
+def contents(gateway: Side) -> dict[str, list[tuple[Any, ...]]]:
+    return {name: rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}

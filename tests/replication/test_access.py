@@ -21,11 +21,11 @@ from flask_hsmx_cluster.replication.access import (
 from flask_hsmx_cluster.replication.names import APPLY_ROLE, PUBLICATION
 from flask_hsmx_cluster.replication.server_certificate import new_certificate
 
-from .conftest import Pair, spoil_home
-from .stock import STRANGER, Ready, eventually, refused, seen_from
+from .conftest import Pair, plant_invalid_certificates
+from .stock import STRANGER, Ready, eventually, proxy_from, refused
 
 
-def test_the_agents_role_comes_in_by_the_unix_socket_only(ready: Ready) -> None:
+def test_agent_role_can_log_in_only_over_the_unix_socket(ready: Ready) -> None:
     psycopg.connect(ready.credentials.dsn).close()
     for sslmode in ("require", "disable"):
         why = refused(ready.credentials.dsn, host="127.0.0.1", sslmode=sslmode)
@@ -35,17 +35,17 @@ def test_the_agents_role_comes_in_by_the_unix_socket_only(ready: Ready) -> None:
 
 
 @pytest.mark.parametrize("host", ["", "127.0.0.1"])
-def test_nobody_comes_in_as_the_role_that_applies(ready: Ready, host: str) -> None:
+def test_apply_role_cannot_log_in(ready: Ready, host: str) -> None:
     where = {"host": host} if host else {}
     assert "pg_hba.conf rejects connection" in refused(ready.credentials.dsn, user=APPLY_ROLE, **where)
 
 
-def test_the_peer_comes_in_with_tls_from_its_address(
+def test_peer_role_logs_in_with_tls_from_its_address(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     with psycopg.connect(ready.dsn(pinned)) as connection:
         assert connection.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").fetchone() == (True,)
-    with seen_from("127.0.0.2", ready.server.port) as port:
+    with proxy_from("127.0.0.2", ready.server.port) as port:
         psycopg.connect(ready.dsn(pinned, port=port)).close()
     with psycopg.connect(ready.dsn(pinned), replication="database", autocommit=True) as connection:
         assert connection.execute("IDENTIFY_SYSTEM").fetchone() is not None
@@ -55,13 +55,13 @@ def test_nothing_is_looked_for_in_a_home(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A service's home may be closed to it, or hold certificates of the host's."""
-    spoil_home(tmp_path / "home")
+    plant_invalid_certificates(tmp_path / "home")
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     psycopg.connect(ready.dsn(pinned)).close()
     assert "certificate" in refused(make_conninfo(ready.dsn(pinned), sslcert=""))  # as it was without a word
 
 
-def test_who_waits_for_the_peers_answer_learns_soon_that_it_has_lost_its_power(
+def test_fast_keepalives_are_set_on_connections_to_the_peer(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     """A rejoin, a comparison or a check waited for two hours, and meanwhile no other one began."""
@@ -79,7 +79,7 @@ def test_nobody_else_comes_in_as_the_peer(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path
 ) -> None:
     rejected = "pg_hba.conf rejects"
-    with seen_from(STRANGER, ready.server.port) as port:
+    with proxy_from(STRANGER, ready.server.port) as port:
         assert rejected in refused(ready.dsn(pinned, port=port))
     assert rejected in refused(ready.dsn(pinned, sslmode="disable", channel_binding="disable"))
     assert rejected in refused(ready.dsn(pinned, dbname="postgres"))
@@ -92,7 +92,7 @@ def test_nobody_else_comes_in_as_the_peer(
     assert "certificate verify failed" in refused(ready.dsn(other))
 
 
-def test_without_pairing_the_peers_role_comes_in_nowhere(ready: Ready, pinned: Path) -> None:
+def test_peer_role_is_refused_before_pairing(ready: Ready, pinned: Path) -> None:
     with ready.server.connect() as connection:
         assert admitted_addresses(connection) == ()
     assert "pg_hba.conf rejects" in refused(ready.dsn(pinned))
@@ -101,7 +101,7 @@ def test_without_pairing_the_peers_role_comes_in_nowhere(ready: Ready, pinned: P
 def test_sessions_end_when_their_address_is_no_longer_allowed(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
-    with seen_from("127.0.0.2", ready.server.port) as port:
+    with proxy_from("127.0.0.2", ready.server.port) as port:
         kept = psycopg.connect(ready.dsn(pinned))
         ended = psycopg.connect(ready.dsn(pinned, port=port))
         set_access(open_to_peer, ["127.0.0.1"])
@@ -116,7 +116,7 @@ def test_sessions_end_when_their_address_is_no_longer_allowed(
     assert "pg_hba.conf rejects" in refused(ready.dsn(pinned))
 
 
-def test_a_subscription_with_pinned_certificate_and_only_what_is_published(
+def test_subscription_works_with_a_pinned_certificate_and_reads_only_published_tables(
     ready: Ready, pair: Pair, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     for server in (ready.server, pair.b):

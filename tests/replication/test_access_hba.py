@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check
 
-from .stock import DATABASE, PEER, Ready, eventually, hba, refused, seen_from
+from .stock import DATABASE, PEER, Ready, eventually, hba, proxy_from, refused
 
 
 def test_the_operators_lines_stay_as_they_are(ready: Ready, open_to_peer: psycopg.Connection[Any]) -> None:
@@ -31,7 +31,7 @@ def test_the_operators_lines_stay_as_they_are(ready: Ready, open_to_peer: psycop
     assert path.read_bytes().startswith(b"# hsmx_cluster: begin.")
     assert b'hostssl "hsmx" "hsmx_cluster_peer" ::1/128 scram-sha-256\n' in path.read_bytes()
     # The line lets everybody in from there without a password, but not in our roles.
-    with seen_from("127.0.0.9", ready.server.port) as port:
+    with proxy_from("127.0.0.9", ready.server.port) as port:
         psycopg.connect(host="127.0.0.1", port=port, user="postgres", dbname=DATABASE).close()
         assert "rejects" in refused(ready.credentials.dsn, host="127.0.0.1", port=port)
     findings = check(open_to_peer)
@@ -59,7 +59,9 @@ def test_an_edited_block_is_refused(ready: Ready, open_to_peer: psycopg.Connecti
     path.write_bytes(good)
 
 
-def test_what_the_server_reads_otherwise_is_taken_back(ready: Ready, open_to_peer: psycopg.Connection[Any]) -> None:
+def test_block_is_reverted_if_the_server_parses_it_differently(
+    ready: Ready, open_to_peer: psycopg.Connection[Any]
+) -> None:
     """Without TLS a line for TLS can never match: PostgreSQL reports it as an error."""
     good = hba(ready.server).read_bytes()
     open_to_peer.execute("ALTER SYSTEM SET ssl = off")
@@ -113,7 +115,7 @@ def test_hostile_names_of_databases_are_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["all", "replication", "sameuser", "Gäste", "a b-c.d"])
-def test_a_database_is_meant_literally_whatever_its_name(ready: Ready, name: str) -> None:
+def test_database_name_is_quoted_literally(ready: Ready, name: str) -> None:
     with ready.server.connect() as connection:
         connection.execute(f'CREATE DATABASE "{name}"')
     try:

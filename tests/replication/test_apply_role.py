@@ -40,7 +40,7 @@ CREATE TRIGGER who BEFORE INSERT ON hotel.point FOR EACH ROW EXECUTE FUNCTION ho
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     """An active database, and one that follows it."""
     a, b = (
         Side(server, own, other, SCOPE, TABLES)
@@ -55,8 +55,8 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def test_every_kind_of_change_is_applied(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_every_kind_of_change_is_applied(gateways: tuple[Side, Side]) -> None:
+    a, b = gateways
     with a.server.connect(user=OWNER) as connection:
         connection.execute("""
             INSERT INTO hotel.guest (name) VALUES ('one'), ('two'), ('three');
@@ -74,8 +74,8 @@ def test_every_kind_of_change_is_applied(sides: tuple[Side, Side]) -> None:
     assert b.connection.execute("SELECT id FROM hotel.stay").fetchall() == []
 
 
-def test_a_change_may_wait_for_longer_than_the_host_lets_its_own_clients(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[Side, Side]) -> None:
+    a, b = gateways
     for (limit,) in b.connection.execute(
         "SELECT name FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')"
     ).fetchall():
@@ -93,8 +93,8 @@ def test_a_change_may_wait_for_longer_than_the_host_lets_its_own_clients(sides: 
     assert fetch_one(b.connection, worker, SUBSCRIPTION) == before
 
 
-def test_who_applies_may_do_nothing_else(sides: tuple[Side, Side]) -> None:
-    _, b = sides
+def test_who_applies_may_do_nothing_else(gateways: tuple[Side, Side]) -> None:
+    _, b = gateways
     rows = b.connection.execute("""
         SELECT subowner::regrole::text, rolsuper, rolcreaterole, rolreplication
         FROM pg_subscription JOIN pg_roles r ON r.oid = subowner""").fetchall()

@@ -118,7 +118,7 @@ def gateway(prepared: Gateway) -> Iterator[Gateway]:
         "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer; GRANT CONNECT ON DATABASE hsmx TO firmware",
     ],
 )
-def test_what_the_cluster_has_set_is_put_back(gateway: Gateway, change: str) -> None:
+def test_changed_cluster_settings_are_restored(gateway: Gateway, change: str) -> None:
     before = gateway.execute(STATE)
     gateway.change(change)
     assert gateway.audit() == {}
@@ -150,9 +150,7 @@ def test_the_block_returns_to_the_head_of_pg_hba_conf_and_other_rules_stay(gatew
         ("SYSTEM", "work_mem = '9MB'", None),
     ],
 )
-def test_a_setting_of_the_host_is_named_if_it_harms(
-    gateway: Gateway, target: str, setting: str, key: str | None
-) -> None:
+def test_harmful_host_setting_is_reported(gateway: Gateway, target: str, setting: str, key: str | None) -> None:
     name = setting.split()[0]
     gateway.change(f"ALTER {target} SET {setting}")
     findings = gateway.audit()
@@ -179,7 +177,7 @@ def test_a_setting_of_a_role_with_inherited_rights_blocks_only_if_the_host_uses_
     assert [finding.blocking for finding in findings] == blocking
 
 
-def test_a_lower_limit_for_the_wal_is_named_but_kept(gateway: Gateway) -> None:
+def test_lower_wal_limit_is_reported_but_kept(gateway: Gateway) -> None:
     gateway.change("ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'")
     assert list(gateway.audit()) == ["database_setting"]
     assert gateway.execute("SHOW max_slot_wal_keep_size") == [("16MB",)]
@@ -203,7 +201,7 @@ def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, 
 
 
 @pytest.mark.parametrize(("method", "keys"), [("reject", ["database_login"]), ("peer", [])])
-def test_a_refused_firmware_is_named_unless_only_the_agent_may_be_refused(
+def test_refused_host_login_is_reported_unless_only_the_agent_is_refused(
     gateway: Gateway, method: str, keys: list[str]
 ) -> None:
     with gateway.edited("pg_hba.conf", before=f"local all firmware {method}\n"):
@@ -243,7 +241,7 @@ def test_a_login_that_only_a_failover_needs_is_named_if_it_fails(
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_commit_timestamps_of_an_older_version_are_taken_back_once(gateway: Gateway, version: str) -> None:
+def test_commit_timestamps_of_an_older_version_are_reverted_once(gateway: Gateway, version: str) -> None:
     configured = "SELECT count(*) FROM pg_file_settings WHERE name = %s"
     with gateway.edited(ORIGINAL_SETTINGS) as path, connect(gateway.ready.server.dsn) as connection:
         path.write_text(json.dumps(json.loads(path.read_text()) | {COMMIT_TIMESTAMPS: None}))

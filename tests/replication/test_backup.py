@@ -64,7 +64,7 @@ def _commands(heading: str) -> list[str]:
     return [each.replace("firmware", DATABASE) for each in re.findall(r"```sh\n(.*?)```", section, re.DOTALL)]
 
 
-def test_any_backup_of_the_firmware_goes_on(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_host_backups_keep_working(gateways: TwoGateways, tmp_path: Path) -> None:
     """It knows nothing of the cluster's schemas, and is made on either gateway."""
     for gateway in (gateways.a, gateways.b):
         _run(gateway.server, f"{AS_OWNER} pg_dump {DATABASE} >all.sql", tmp_path)
@@ -77,7 +77,7 @@ def test_any_backup_of_the_firmware_goes_on(gateways: TwoGateways, tmp_path: Pat
     _run(gateways.a.server, f"{clean}'INSERT INTO voucher (id) VALUES (1)'", tmp_path)
 
 
-def test_a_backup_comes_back_on_both_gateways(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_restored_backup_reaches_both_gateways(gateways: TwoGateways, tmp_path: Path) -> None:
     a = gateways.a
     b = gateways.b
     backup, restore = _commands("Backup and restore")

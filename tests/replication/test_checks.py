@@ -36,7 +36,7 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
     both.close()
 
 
-def compared(gateways: TwoGateways) -> list[Finding]:
+def compare_gateways(gateways: TwoGateways) -> list[Finding]:
     """Compare passive b with active a."""
     return checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
 
@@ -45,7 +45,7 @@ def require_same(gateways: TwoGateways) -> None:
     checks.require_compatible_schema(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
 
 
-def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
+def run_checks(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
     checked = checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
     return checks.check_database(gateway.connection, checked, None)
 
@@ -58,7 +58,7 @@ def keys(findings: list[Finding]) -> set[str]:
 
 
 def test_equal_databases_do_not_differ(gateways: TwoGateways) -> None:
-    assert compared(gateways) == []
+    assert compare_gateways(gateways) == []
     require_same(gateways)
 
 
@@ -71,16 +71,18 @@ def test_a_role_that_may_only_read_can_compare(gateways: TwoGateways) -> None:
         gateways.a.execute("DROP ROLE compares")
 
 
-def test_more_on_the_passive_is_said_and_followed(gateways: TwoGateways) -> None:
+def test_extra_columns_on_the_passive_gateway_warn_and_replicate(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE voucher ADD colour text, ADD price int NOT NULL DEFAULT 7")
-    assert [(one.key, one.blocking) for one in compared(gateways)] == 2 * [("schema_column_more", False)]
+    assert [(finding.key, finding.blocking) for finding in compare_gateways(gateways)] == 2 * [
+        ("schema_column_more", False)
+    ]
     require_same(gateways)
     gateways.a.execute("INSERT INTO voucher VALUES (1, 'a', 60)")
     gateways.settle(gateways.a, gateways.b)
     assert gateways.b.execute("SELECT id, colour, price FROM voucher") == [(1, None, 7)]
 
 
-def test_less_on_the_passive_is_refused_with_the_remedy(gateways: TwoGateways) -> None:
+def test_missing_columns_on_the_passive_gateway_are_refused_with_a_remedy(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
     with pytest.raises(SchemaMismatch, match="no column colour on gw-b, but it does on gw-a") as refused:
         require_same(gateways)
@@ -90,21 +92,21 @@ def test_less_on_the_passive_is_refused_with_the_remedy(gateways: TwoGateways) -
         require_same(gateways)
 
 
-def test_a_column_that_each_keeps_for_itself_may_be_missing_there(gateways: TwoGateways) -> None:
+def test_local_column_may_be_missing_on_the_peer(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE guest DROP local_note")
-    assert compared(gateways) == []
+    assert compare_gateways(gateways) == []
 
 
-def test_types_keys_and_computed_columns(gateways: TwoGateways) -> None:
+def test_differing_types_keys_and_computed_columns_are_reported(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE room ALTER number TYPE smallint, DROP CONSTRAINT room_pkey")
     gateways.b.execute("ALTER TABLE room ADD PRIMARY KEY (building)")
     gateways.b.execute("ALTER TABLE voucher DROP minutes, ADD minutes int GENERATED ALWAYS AS (60) STORED")
-    found = compared(gateways)
-    assert all(one.blocking for one in found)
-    assert keys(found) == {"schema_column_differs", "schema_key_differs"}
+    findings = compare_gateways(gateways)
+    assert all(finding.blocking for finding in findings)
+    assert keys(findings) == {"schema_column_differs", "schema_key_differs"}
 
 
-def test_what_stops_a_worker_is_found_in_postgresqls_own_words(gateways: TwoGateways) -> None:
+def test_apply_error_is_read_from_the_postgresql_log(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
     gateways.a.execute("INSERT INTO voucher (id, colour) VALUES (1, 'red')")
     wait_for(lambda: 'missing replicated column: "colour"' in checks.last_failure(gateways.b.connection))
@@ -181,7 +183,7 @@ def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
     assert gateways.b.execute("SELECT id FROM bill") == [(1,)]
 
 
-def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the_rejoin(gateways: TwoGateways) -> None:
+def test_unreplicated_rows_of_a_new_table_are_kept_at_the_rejoin(gateways: TwoGateways) -> None:
     """It was in no slot: after a fail-over it stayed on one gateway, and nobody was told."""
     a = gateways.a
     b = gateways.b
@@ -215,32 +217,32 @@ def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGatew
     assert gateways.b.execute("SELECT id FROM bill") == [(9,)]
 
 
-def test_a_declared_table_that_a_migration_makes_later(gateways: TwoGateways) -> None:
-    here = gateways.b
-    there = table_checks.present_scope(here.connection, MORE)
-    assert there == SCOPE
-    result = looked(here, there, MORE)
+def test_declared_table_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
+    passive = gateways.b
+    present = table_checks.present_scope(passive.connection, MORE)
+    assert present == SCOPE
+    result = run_checks(passive, present, MORE)
     assert "table_missing" in keys(result.findings)
-    write_fence.arm(here.connection, there)
-    assert not looked(here, there, MORE).renew
-    here.execute(BILL)
-    assert looked(here, there, MORE).renew
-    assert table_checks.present_scope(here.connection, MORE) == MORE
+    write_fence.arm(passive.connection, present)
+    assert not run_checks(passive, present, MORE).renew
+    passive.execute(BILL)
+    assert run_checks(passive, present, MORE).renew
+    assert table_checks.present_scope(passive.connection, MORE) == MORE
 
 
-def test_a_declared_column_that_a_migration_makes_later(gateways: TwoGateways) -> None:
+def test_declared_column_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
     declared = Scope(
         tuple(
             replace(table, columns=("id", "name", "born")) if table.table == "guest" else table
             for table in SCOPE.tables
         )
     )
-    there = table_checks.present_scope(gateways.b.connection, declared)
-    assert there == SCOPE
-    assert "column_missing" in keys(looked(gateways.b, there, declared).findings)
+    present = table_checks.present_scope(gateways.b.connection, declared)
+    assert present == SCOPE
+    assert "column_missing" in keys(run_checks(gateways.b, present, declared).findings)
 
 
-def test_a_key_column_that_is_missing_is_not_passed_over(gateways: TwoGateways) -> None:
+def test_missing_key_column_is_reported(gateways: TwoGateways) -> None:
     wrong = Scope((TableScope("public", "guest", "shared", columns=("id", "name", "born"), key=("born",)),))
     assert table_checks.present_scope(gateways.b.connection, wrong) == wrong
 
@@ -264,18 +266,18 @@ PARTS = Scope((TableScope("public", "part", "shared"),))
 
 
 def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
-    result = looked(parts, PARTS)
+    result = run_checks(parts, PARTS)
     assert (result.renew, result.done) == (False, [])
     assert keys(result.findings) <= {"database_disk"}
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
-    result = looked(parts, PARTS)
+    result = run_checks(parts, PARTS)
     assert result.renew
     assert result.done == ["Write protection was restored on public.part_2"]
     write_fence.arm(parts.connection, PARTS)
-    assert not looked(parts, PARTS).renew
+    assert not run_checks(parts, PARTS).renew
 
 
-def test_a_guard_that_was_disabled_is_armed_again(parts: Gateway) -> None:
+def test_disabled_write_fence_is_armed_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
     assert checks.unprotected(parts.connection, PARTS) == ["public.part_1"]
@@ -286,65 +288,65 @@ def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gatew
     parts.execute("CREATE TRIGGER sneaky BEFORE INSERT ON part_1 FOR EACH ROW EXECUTE FUNCTION noop()")
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
     parts.execute("ALTER TABLE part DROP CONSTRAINT part_pkey")
-    result = looked(parts, PARTS)
+    result = run_checks(parts, PARTS)
     assert result.renew
     assert "table_trigger" in keys(result.findings)
 
 
-def test_the_log_kept_for_an_absent_gateway_is_told_long_before_its_bound() -> None:
-    most = 4096 * MB
-    assert checks.wal_finding("reserved", most, most, "gw-a") is None
-    assert checks.wal_finding("extended", int(most * 0.61), most, "gw-a") is None
-    warning = checks.wal_finding("extended", int(most * 0.55), most, "gw-a")
+def test_retained_wal_raises_a_finding_long_before_its_limit() -> None:
+    max_bytes = 4096 * MB
+    assert checks.wal_finding("reserved", max_bytes, max_bytes, "gw-a") is None
+    assert checks.wal_finding("extended", int(max_bytes * 0.61), max_bytes, "gw-a") is None
+    warning = checks.wal_finding("extended", int(max_bytes * 0.55), max_bytes, "gw-a")
     assert warning is not None
     assert not warning.blocking
     assert "gw-a" in warning.text
-    critical = checks.wal_finding("extended", int(most * 0.1), most, "gw-a")
+    critical = checks.wal_finding("extended", int(max_bytes * 0.1), max_bytes, "gw-a")
     assert critical is not None
     assert critical.blocking
-    lost = checks.wal_finding("lost", None, most, "gw-a")
+    lost = checks.wal_finding("lost", None, max_bytes, "gw-a")
     assert lost is not None
     assert lost.key == "wal_kept"
     assert lost.blocking
     assert checks.wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
 
 
-def test_the_log_kept_for_an_absent_gateway_is_measured(gateways: TwoGateways) -> None:
-    here = gateways.a
-    here.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
-    here.execute("SELECT pg_reload_conf()")
+def test_retained_wal_is_measured(gateways: TwoGateways) -> None:
+    active = gateways.a
+    active.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
+    active.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     looking = checks.CheckedGateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
-    wait_for(lambda: fetch_one(here.connection, "SHOW max_slot_wal_keep_size") == "64MB")
-    assert not {"wal_kept"} & keys(checks.check_database(here.connection, looking, None).findings)
+    wait_for(lambda: fetch_one(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
+    assert not {"wal_kept"} & keys(checks.check_database(active.connection, looking, None).findings)
     for _ in range(3):
-        here.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
-        here.execute("SELECT pg_switch_wal()")
-    assert "wal_kept" in keys(checks.check_database(here.connection, looking, None).findings)
+        active.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
+        active.execute("SELECT pg_switch_wal()")
+    assert "wal_kept" in keys(checks.check_database(active.connection, looking, None).findings)
 
 
-def test_a_disk_that_is_nearly_full(parts: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=100 * MB, total=100_000 * MB))
-    assert "database_disk" in keys(looked(parts, PARTS).findings)
+    assert "database_disk" in keys(run_checks(parts, PARTS).findings)
     monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=50_000 * MB, total=100_000 * MB))
-    assert "database_disk" not in keys(looked(parts, PARTS).findings)
+    assert "database_disk" not in keys(run_checks(parts, PARTS).findings)
     monkeypatch.setattr(shutil, "disk_usage", Mock(side_effect=PermissionError))
-    assert "database_disk" not in keys(looked(parts, PARTS).findings)
+    assert "database_disk" not in keys(run_checks(parts, PARTS).findings)
 
 
 # -- before a cluster is formed --------------------------------------------------------------------------------------
 
 
-def test_a_survey_tells_what_the_other_gateway_judges(gateways: TwoGateways) -> None:
-    a, b = (DatabaseFacts.from_dict(survey(one.connection, MORE, [])) for one in (gateways.a, gateways.b))
+def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) -> None:
+    a, b = (DatabaseFacts.from_dict(survey(gateway.connection, MORE, [])) for gateway in (gateways.a, gateways.b))
     assert a.system.isdigit()
     assert a.version == b.version >= 150000
     assert a.tables == b.tables
     assert a.tables["public.bill"][1] == "" != a.tables["public.voucher"][1]
     assert a.shared_bytes > 0
     assert a.free_bytes
-    found = keys(list(a.findings))
-    assert {"table_missing", "database_setting", "database_access"} <= found, "no stock server is prepared"
+    finding_keys = keys(list(a.findings))
+    assert {"table_missing", "database_setting", "database_access"} <= finding_keys, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
     changed = DatabaseFacts.from_dict(survey(gateways.b.connection, MORE, []))
     assert [name for name in changed.tables if changed.tables[name] != b.tables[name]] == ["public.voucher"]
@@ -353,7 +355,7 @@ def test_a_survey_tells_what_the_other_gateway_judges(gateways: TwoGateways) -> 
 # -- our own schema --------------------------------------------------------------------------------------------------
 
 
-def test_our_schema_is_brought_up_to_date_step_by_step(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_schema_is_upgraded_step_by_step(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     with connect(pair.a.dsn) as connection:
         schema.install(connection, "a" * 32, "")
         before = schema.version(connection)
@@ -390,7 +392,7 @@ def test_a_schema_of_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest
 # -- all of it, by the replicator ------------------------------------------------------------------------------------
 
 
-def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pair) -> None:
+def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pair) -> None:
     declared = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "bill", "bulk")))
     with connect(pair.a.dsn) as connection:
         make_roles(connection, [])
@@ -416,7 +418,8 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         assert not state["renew"]
         assert "table_missing" not in {finding["key"] for finding in state["findings"]}
         assert {
-            one.table for one in published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
+            published.table
+            for published in published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
         } == {"bill"}
         assert checks.unprotected(connection, declared) == []
         replicator.close()

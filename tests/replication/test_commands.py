@@ -40,7 +40,7 @@ def app(tmp_path: Path) -> Flask:
     return app
 
 
-def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
+def test_prepare_and_check_commands_work_end_to_end(pair: Pair, app: Flask, tmp_path: Path) -> None:
     arguments = ["cluster", "database", "prepare", "--dsn", pair.a.dsn, "--listen", "127.0.0.1"]
 
     def run(*more: str) -> Any:
@@ -79,7 +79,7 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     assert not kept.exists()
 
 
-def test_credentials(tmp_path: Path) -> None:
+def test_credentials_are_saved_and_loaded(tmp_path: Path) -> None:
     path = tmp_path / "database.json"
     assert Credentials.load(path) is None
     kept = Credentials("host=/run password=hidden", "PEM")
@@ -99,7 +99,7 @@ def test_credentials(tmp_path: Path) -> None:
         kept.save(tmp_path / "nowhere" / "file")
 
 
-def test_the_default_way_in() -> None:
+def test_default_dsn_uses_the_unix_socket() -> None:
     dsn = conninfo_to_dict(commands.local_dsn("postgresql+psycopg://hsmx:pw@localhost:5433/gateway"))
     assert dsn == {"host": "/var/run/postgresql", "port": "5433", "dbname": "gateway", "user": "postgres"}
     other = conninfo_to_dict(commands.local_dsn("postgresql://hsmx@/gateway?host=/run/pg"))

@@ -54,9 +54,9 @@ class Site:
 class Sale(threading.Thread):
     """A commit of the host that is under way."""
 
-    def __init__(self, side: Side, number: int) -> None:
+    def __init__(self, gateway: Side, number: int) -> None:
         super().__init__(daemon=True)
-        self._side = side
+        self._side = gateway
         self._assign_incarnation = number
         self._acknowledged = False
         self.start()
@@ -96,8 +96,8 @@ def site(pair: Pair) -> Iterator[Site]:
 
 
 @contextmanager
-def busy_checkpointer(side: Side) -> Iterator[None]:
-    pid = fetch_one(side.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+def busy_checkpointer(gateway: Side) -> Iterator[None]:
+    pid = fetch_one(gateway.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -106,8 +106,8 @@ def busy_checkpointer(side: Side) -> Iterator[None]:
 
 
 @contextmanager
-def syntax_error(side: Side) -> Iterator[None]:
-    path = side.server.data / "postgresql.conf"
+def syntax_error(gateway: Side) -> Iterator[None]:
+    path = gateway.server.data / "postgresql.conf"
     original = path.read_text()
     path.write_text(f"{original}work_mem = = 8MB\n")
     try:
@@ -117,8 +117,8 @@ def syntax_error(side: Side) -> Iterator[None]:
 
 
 @contextmanager
-def unwritable_settings(side: Side) -> Iterator[None]:
-    path = side.server.data / "postgresql.auto.conf"
+def unwritable_settings(gateway: Side) -> Iterator[None]:
+    path = gateway.server.data / "postgresql.auto.conf"
     path.chmod(0o400)
     try:
         yield
@@ -153,7 +153,7 @@ def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Ob
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_sales_go_on_while_postgresql_cannot_release_them(site: Site, obstacle: Obstacle) -> None:
+def test_writes_continue_while_the_commit_mode_cannot_be_changed(site: Site, obstacle: Obstacle) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
@@ -168,7 +168,7 @@ def test_sales_go_on_while_postgresql_cannot_release_them(site: Site, obstacle: 
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_a_demotion_acknowledges_no_waiting_sale(site: Site, obstacle: Obstacle) -> None:
+def test_demotion_acknowledges_no_waiting_commit(site: Site, obstacle: Obstacle) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
@@ -180,7 +180,7 @@ def test_a_demotion_acknowledges_no_waiting_sale(site: Site, obstacle: Obstacle)
 
 
 @pytest.mark.parametrize("change", ["RESET ALL", "SET synchronous_standby_names = 'other'"])
-def test_a_changed_name_is_reported_and_put_back(site: Site, change: str) -> None:
+def test_changed_standby_name_is_reported_and_restored(site: Site, change: str) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.reports.clear()
@@ -192,7 +192,7 @@ def test_a_changed_name_is_reported_and_put_back(site: Site, change: str) -> Non
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("where", ["SYSTEM", "DATABASE hsmx", "ROLE ALL"])
-def test_a_sale_waits_although_synchronous_commit_is_off(site: Site, where: str) -> None:
+def test_commit_waits_although_synchronous_commit_is_off(site: Site, where: str) -> None:
     site.active.connection.execute(f"ALTER {where} SET synchronous_commit = off".encode())
     site.request(True)
     site.wait_until_seen(waited=True)

@@ -23,7 +23,7 @@ SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     tables = "CREATE TABLE voucher (id integer PRIMARY KEY)"
     a, b = (
         Side(server, own, other, SCOPE, tables)
@@ -36,8 +36,10 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def flushes(side: Side) -> str:
-    return str(fetch_one(side.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION))
+def flushes(gateway: Side) -> str:
+    return str(
+        fetch_one(gateway.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION)
+    )
 
 
 def flush_control_of(passive: Side, active: Side) -> FlushControl:
@@ -47,8 +49,8 @@ def flush_control_of(passive: Side, active: Side) -> FlushControl:
     )
 
 
-def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_apply_worker_flushes_only_while_commits_are_synchronous(gateways: tuple[Side, Side]) -> None:
+    a, b = gateways
     flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     worker = subscriptions.streams(b.connection)[0].worker_pid
@@ -62,9 +64,11 @@ def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[
     assert subscriptions.streams(b.connection)[0].worker_pid == worker, "the worker goes on"
 
 
-def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flush_control_is_notified_when_commits_become_synchronous(
+    gateways: tuple[Side, Side], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """In an asynchronous pair it asked twenty times a second whether they had."""
-    a, b = sides
+    a, b = gateways
     monkeypatch.setattr(commit_mode, "SLOW_POLL_INTERVAL_S", 3600.0)
     flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
@@ -72,8 +76,8 @@ def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeyp
     wait_until(lambda: flushes(b) == "on")
 
 
-def test_it_ends_with_the_subscription_and_begins_again_when_told(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_flush_control_ends_with_the_subscription_and_can_be_restarted(gateways: tuple[Side, Side]) -> None:
+    a, b = gateways
     control = flush_control_of(b, a)
     control.ensure_running()
     wait_until(lambda: flushes(b) == "off")
@@ -84,9 +88,9 @@ def test_it_ends_with_the_subscription_and_begins_again_when_told(sides: tuple[S
     assert fetch_one(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", "a promotion is not held up"
 
 
-def test_a_stream_whose_slot_is_lost_rests_until_a_rejoin(sides: tuple[Side, Side]) -> None:
+def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[Side, Side]) -> None:
     """Its worker tried for ever, and the gateway was taken for one that follows."""
-    a, b = sides
+    a, b = gateways
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     wait_until(lambda: not fetch_one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
     a.connection.execute("SELECT pg_drop_replication_slot(%s)", (a.slot,))
@@ -95,9 +99,9 @@ def test_a_stream_whose_slot_is_lost_rests_until_a_rejoin(sides: tuple[Side, Sid
     wait_until(lambda: not subscriptions.streams(b.connection)[0].enabled)
 
 
-def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side, Side]) -> None:
+def test_returning_follower_catches_up_under_continuous_writes(gateways: tuple[Side, Side]) -> None:
     """Four clients without a pause are faster than one worker that flushes each commit: it never caught up."""
-    a, b = sides
+    a, b = gateways
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(
         a.server.dsn, NODE_IDS[0], PeerDatabase(NODE_IDS[1], (), 0, "", "", "1234", "", ""), SCOPE
@@ -122,9 +126,9 @@ def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side
     replicator.close()
 
 
-def test_where_nobody_waits_for_a_flush_a_hand_over_does_not_either(sides: tuple[Side, Side]) -> None:
+def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[Side, Side]) -> None:
     """Asynchronous by configuration: with clients that never paused, no operator's hand-over was ever accepted."""
-    a, b = sides
+    a, b = gateways
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")
     b.connection.execute("SELECT pg_reload_conf()")
     flush_control_of(b, a).ensure_running()

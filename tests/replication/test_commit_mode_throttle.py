@@ -53,7 +53,7 @@ SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' A
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     a, b = (
         Side(server, own, other, SCOPE, TABLES)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
@@ -64,17 +64,17 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
 
 
 @pytest.fixture
-def active(sides: tuple[Side, Side]) -> Side:
-    sides[0].promote(1)
-    sides[0].connection.execute("INSERT INTO t (id, v) VALUES (0, 'before')")
-    return sides[0]
+def active(gateways: tuple[Side, Side]) -> Side:
+    gateways[0].promote(1)
+    gateways[0].connection.execute("INSERT INTO t (id, v) VALUES (0, 'before')")
+    return gateways[0]
 
 
-def replicator_of(side: Side, synchronous: bool = True) -> Replicator:
-    found = Replicator()
-    peer = PeerDatabase(side.peer_id, (), 0, "", "", "1234", "", "")
-    found._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, SCOPE, synchronous=synchronous)
-    return found
+def replicator_of(gateway: Side, synchronous: bool = True) -> Replicator:
+    replicator = Replicator()
+    peer = PeerDatabase(gateway.peer_id, (), 0, "", "", "1234", "", "")
+    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous)
+    return replicator
 
 
 def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -> bool:
@@ -89,14 +89,14 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
     return False
 
 
-def be_slow(side: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
-    write_fence.throttle(side.connection, ms, boot_time_s() + for_s)
+def be_slow(gateway: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
+    write_fence.throttle(gateway.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
 
 
-def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side) -> None:
+def test_shared_writes_are_delayed_while_the_throttle_is_set(active: Side) -> None:
     statements = (
         "INSERT INTO t (v) VALUES ('x')",
         "UPDATE t SET v = 'y'",
@@ -116,7 +116,7 @@ def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side
             connection.execute(each.encode())
 
 
-def test_whoever_reads_or_writes_what_is_local_is_not(active: Side) -> None:
+def test_reads_and_local_writes_are_not_delayed(active: Side) -> None:
     be_slow(active)
     with client(active) as connection:
         for statement in (
@@ -128,7 +128,7 @@ def test_whoever_reads_or_writes_what_is_local_is_not(active: Side) -> None:
             connection.execute(statement.encode())
 
 
-def test_a_transaction_is_slowed_once_before_it_writes_and_then_no_more(active: Side) -> None:
+def test_transaction_is_delayed_once_before_its_first_write(active: Side) -> None:
     with client(active, autocommit=False) as late:
         late.execute("UPDATE t SET v = 'one'")
         be_slow(active)
@@ -152,7 +152,7 @@ def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
 # How it ends ---------------------------------------------------------------------------------------------------------
 
 
-def test_it_ends_by_itself_when_nobody_renews_it(active: Side) -> None:
+def test_throttle_expires_unless_renewed(active: Side) -> None:
     """The process that looks was killed, or its connection hangs."""
     be_slow(active, for_s=0.5)
     with client(active) as connection:
@@ -160,7 +160,7 @@ def test_it_ends_by_itself_when_nobody_renews_it(active: Side) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
-def test_it_ends_with_the_term_and_the_next_one_begins_without(active: Side) -> None:
+def test_throttle_ends_with_the_term(active: Side) -> None:
     be_slow(active, for_s=1e9)
     write_fence.revoke(active.connection)
     with client(active) as connection:
@@ -173,7 +173,7 @@ def test_it_ends_with_the_term_and_the_next_one_begins_without(active: Side) -> 
         connection.execute("INSERT INTO t (v) VALUES ('x')")
 
 
-def test_whoever_is_slowed_while_the_role_goes_is_refused(active: Side) -> None:
+def test_delayed_writer_is_refused_after_a_demotion(active: Side) -> None:
     be_slow(active, 2000)
     with client(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
@@ -183,7 +183,7 @@ def test_whoever_is_slowed_while_the_role_goes_is_refused(active: Side) -> None:
     assert rows(active, "SELECT v FROM t") == [("before",)]
 
 
-def test_a_transaction_that_was_begun_within_the_lease_does_not_end_after_it_either(active: Side) -> None:
+def test_delayed_transaction_cannot_commit_after_the_lease(active: Side) -> None:
     be_slow(active, 1)
     with client(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
@@ -192,7 +192,7 @@ def test_a_transaction_that_was_begun_within_the_lease_does_not_end_after_it_eit
             late.commit()
 
 
-def test_a_lease_of_before_the_throttle_was_known_goes_on(active: Side) -> None:
+def test_lease_from_a_version_without_the_throttle_stays_valid(active: Side) -> None:
     """The firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
@@ -210,9 +210,9 @@ def test_a_lease_of_before_the_throttle_was_known_goes_on(active: Side) -> None:
 # When it comes -------------------------------------------------------------------------------------------------------
 
 
-def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Side, Side], active: Side) -> None:
+def test_slow_follower_catches_up_under_continuous_writes(gateways: tuple[Side, Side], active: Side) -> None:
     """It fell behind for as long as they wrote, and no commit ever waited for it."""
-    passive = sides[1]
+    passive = gateways[1]
     passive.follow(active)
     passive.connection.execute(SLOW)
     passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
@@ -222,9 +222,9 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     delays: list[int] = []
 
     def caught_up() -> bool:
-        found = replicator.follower_monitor.poll()
-        delays.append(found["brake_ms"])
-        return bool(found["caught_up"])
+        follower = replicator.follower_monitor.poll()
+        delays.append(follower["brake_ms"])
+        return bool(follower["caught_up"])
 
     with Writers(lambda: client(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
@@ -244,8 +244,8 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     replicator.close()
 
 
-def test_where_commits_are_never_to_wait_nobody_is_slowed_either(sides: tuple[Side, Side], active: Side) -> None:
-    passive = sides[1]
+def test_asynchronous_configuration_is_never_throttled(gateways: tuple[Side, Side], active: Side) -> None:
+    passive = gateways[1]
     passive.follow(active)
     replicators = {synchronous: replicator_of(active, synchronous) for synchronous in (True, False)}
     delays: dict[bool, set[int]] = {True: set(), False: set()}

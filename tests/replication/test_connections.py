@@ -20,7 +20,7 @@ from .conftest import Pair
 from .stock import Ready
 
 
-def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
+def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
     """The script that the server runs gets half of the content, as when its session is killed."""
     path = tmp_path / "file"
     path.write_text("old")
@@ -39,7 +39,7 @@ def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_server_files(ready: Ready) -> None:
+def test_server_files_can_be_written_read_and_removed(ready: Ready) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
         path = connections.data_file(connection, "it's a; $(touch x) file")

@@ -13,23 +13,23 @@ from .conftest import Pair
 from .gateways import TwoGateways
 
 
-def kept(two: TwoGateways, aside: str) -> list[int]:
-    return [row[0] for row in two.b.execute(f'SELECT id FROM {aside}."public.voucher" WHERE id >= 50 ORDER BY id')]
+def archived_ids(gateways: TwoGateways, aside: str) -> list[int]:
+    return [row[0] for row in gateways.b.execute(f'SELECT id FROM {aside}."public.voucher" WHERE id >= 50 ORDER BY id')]
 
 
-def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_own_data_is_archived_at_each_join(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     """What it had written between two clusters was cleared: there was a schema aside already, of the first one."""
-    two = TwoGateways(pair)
-    two.a.execute("INSERT INTO voucher VALUES (1)")
+    gateways = TwoGateways(pair)
+    gateways.a.execute("INSERT INTO voucher VALUES (1)")
 
     def join() -> None:
-        with connect(two.a.server.dsn) as peer:
-            follow.first_copy(two.between(two.b, peer, two.a), two.scope, "7", Progress())
+        with connect(gateways.a.server.dsn) as peer:
+            follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, "7", Progress())
 
-    two.b.execute("INSERT INTO voucher VALUES (50)")
+    gateways.b.execute("INSERT INTO voucher VALUES (50)")
     join()
-    assert kept(two, archived_copies.ASIDE) == [50]
-    two.b.execute("DELETE FROM voucher; INSERT INTO voucher VALUES (60)")
+    assert archived_ids(gateways, archived_copies.ASIDE) == [50]
+    gateways.b.execute("DELETE FROM voucher; INSERT INTO voucher VALUES (60)")
 
     def interrupted(*_arguments: object, **_more: object) -> None:
         raise DatabaseFailure("the power fails")
@@ -38,24 +38,24 @@ def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(pair: Pair, m
         patch.setattr(subscriptions, "subscribe", interrupted)
         join()
     join()
-    assert kept(two, archived_copies.ASIDE) == [60]
-    ((former,),) = two.b.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster_aside_'")
-    assert kept(two, former) == [50]
-    assert two.b.execute("SELECT id FROM voucher") == [(1,)]
-    two.close()
+    assert archived_ids(gateways, archived_copies.ASIDE) == [60]
+    ((former,),) = gateways.b.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster_aside_'")
+    assert archived_ids(gateways, former) == [50]
+    assert gateways.b.execute("SELECT id FROM voucher") == [(1,)]
+    gateways.close()
 
 
-def test_two_are_begun_within_a_second(pair: Pair) -> None:
+def test_two_archives_within_one_second_stay_separate(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         schema.install(connection, "a" * 32, "b" * 32)
         for _ in range(3):
             with connection.transaction():
                 archived_copies.rotate(connection)
                 archived_copies.keep(connection, [("pg_catalog", "pg_am")])
-        assert [one.current for one in archived_copies.sets(connection)] == [True, False, False]
+        assert [archive.current for archive in archived_copies.sets(connection)] == [True, False, False]
 
 
-def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
+def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
     """PostgreSQL cut their names: the second copy took the place of the first."""
     space = "s" * 40
     names = [f"{'ü' * 30}{number}" for number in (1, 2)]

@@ -49,44 +49,44 @@ def write(gateway: Gateway, schema: Schema) -> None:
             app.execute(schema.write(table, sorted(tag for tag, *_ in shared(gateway, table))).encode())
 
 
-def require_same(both: Hosted, schema: Schema) -> None:
+def require_same(gateways: Hosted, schema: Schema) -> None:
     wait_for(
-        lambda: all(shared(both.a, table) == shared(both.b, table) for table in schema.tables),
-        why=lambda: f"{schema.sql}\n{both.a.server.log()[-1500:]}\n{both.b.server.log()[-1500:]}",
+        lambda: all(shared(gateways.a, table) == shared(gateways.b, table) for table in schema.tables),
+        why=lambda: f"{schema.sql}\n{gateways.a.server.log()[-1500:]}\n{gateways.b.server.log()[-1500:]}",
     )
 
 
-def part_and_join(both: Hosted, schema: Schema, old: Gateway, new: Gateway, way: str) -> None:
-    both.settle(old, new)
+def part_and_join(gateways: Hosted, schema: Schema, old: Gateway, new: Gateway, strategy: str) -> None:
+    gateways.settle(old, new)
     before = [shared(old, table) for table in schema.tables]
-    fork = both.promote(new, old)
-    if way != "resume":
+    fork = gateways.promote(new, old)
+    if strategy != "resume":
         write(old, schema)
     write(new, schema)
-    if way == "compare":
+    if strategy == "compare":
         subscriptions.drop_all_slots(old.connection)
     with_local = [table for table in schema.tables if table.scope.local]
-    for table in with_local if way != "resume" else ():
+    for table in with_local if strategy != "resume" else ():
         old.execute(f"UPDATE {table.name} SET mine = tag")
     changed = {tag for table, was in zip(schema.tables, before, strict=True) for tag, *_ in shared(old, table) - was}
     changed -= {tag for table in schema.tables for tag, *_ in shared(old, table) & shared(new, table)}
     own = own_rows(old, schema)
     mine = [dict(old.execute(f"SELECT tag, mine FROM {table.name}")) for table in with_local]
-    assert way in both.rejoin(old, new, fork).ways.values()
-    require_same(both, schema)
+    assert strategy in gateways.rejoin(old, new, fork).ways.values()
+    require_same(gateways, schema)
     assert own_rows(old, schema) == own
-    for table, was in zip(with_local, mine, strict=True) if way != "resume" else ():
+    for table, was in zip(with_local, mine, strict=True) if strategy != "resume" else ():
         assert all(was.get(tag, now) == now for tag, now in old.execute(f"SELECT tag, mine FROM {table.name}"))
     assert changed <= {int(row.new_row["tag"]) for row in old.quarantine() if row.new_row}
 
 
-def make_again(both: Hosted) -> int:
+def make_again(gateways: Hosted) -> int:
     """Make what both have in quarantine; return how much of it fitted."""
     made = 0
-    for source in (both.a, both.b):
+    for source in (gateways.a, gateways.b):
         for row in (row for row in source.quarantine()[:15] if row.operation != "truncate"):
             with suppress(DataConflict, RequestRefused):
-                Quarantine(both, source).apply(row.id, overwrite=True)
+                Quarantine(gateways, source).apply(row.id, overwrite=True)
                 made += 1
     return made
 
@@ -100,22 +100,22 @@ def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
                 connection.execute(f"ALTER DATABASE hsmx SET {setting}")
             if server is pair.b:  # so that no oid is the same on both
                 connection.execute("CREATE TEMP TABLE shift (id int)")
-    with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as both:
-        a = both.a
-        b = both.b
+    with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as gateways:
+        a = gateways.a
+        b = gateways.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
-        assert subscriptions.pending_statements(a.connection, both.scope) == []
+        assert subscriptions.pending_statements(a.connection, gateways.scope) == []
         subscriptions.forget_subscriptions(b.connection)
-        both.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
-        both.first_copy(b, a)
+        gateways.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
+        gateways.first_copy(b, a)
         write(a, schema)
-        require_same(both, schema)
-        for old, new, way in ((a, b, "replace"), (b, a, "compare"), (a, b, "resume")):
-            part_and_join(both, schema, old, new, way)
-        assert make_again(both)
-        require_same(both, schema)
-        assert both.verify(b, a, chunk=3).equal
+        require_same(gateways, schema)
+        for old, new, strategy in ((a, b, "replace"), (b, a, "compare"), (a, b, "resume")):
+            part_and_join(gateways, schema, old, new, strategy)
+        assert make_again(gateways)
+        require_same(gateways, schema)
+        assert gateways.verify(b, a, chunk=3).equal
         table = schema.random.choice(schema.tables)
         if rows := sorted(shared(a, table)):
             a.execute(f"DELETE FROM {table.name} WHERE tag = {rows[0][0]}")
-            assert not both.verify(b, a, chunk=3).equal
+            assert not gateways.verify(b, a, chunk=3).equal

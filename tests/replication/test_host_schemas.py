@@ -51,55 +51,55 @@ def host(pair: Pair) -> Iterator[Host]:
 @pytest.mark.parametrize("rows", ["", "kind <> 'wan'"])
 def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
     scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine", "later"), key=("kind",), rows=rows)
-    both = host(
+    gateways = host(
         "CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
         "CREATE TABLE rest PARTITION OF t DEFAULT",
         scope,
     )
-    both.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int, ADD later int;
+    gateways.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int, ADD later int;
                     DO $$ BEGIN EXECUTE 'ALTER TABLE ' || chr(116) || ' RENAME c TO e'; END $$""")
-    both.app(both.a, "INSERT INTO t (kind, a, d, e, mine) VALUES ('lan', 1e10, 2, 3, 4)")
-    both.arrives("SELECT a, d, e, mine FROM t", [(10**10, 2, 3, None)])
-    both.app(both.b, "UPDATE t SET mine = 5, later = 5")
+    gateways.app(gateways.a, "INSERT INTO t (kind, a, d, e, mine) VALUES ('lan', 1e10, 2, 3, 4)")
+    gateways.arrives("SELECT a, d, e, mine FROM t", [(10**10, 2, 3, None)])
+    gateways.app(gateways.b, "UPDATE t SET mine = 5, later = 5")
     with pytest.raises(errors.ReadOnlySqlTransaction):
-        both.app(both.b, "UPDATE rest SET d = 5")
-    both.renew(scope)  # the firmware is still the former one
-    both.app(both.a, "UPDATE t SET d = 6, e = 7")
-    both.arrives("SELECT d, e, mine FROM t", [(6, 7, 5)])
+        gateways.app(gateways.b, "UPDATE rest SET d = 5")
+    gateways.renew(scope)  # the firmware is still the former one
+    gateways.app(gateways.a, "UPDATE t SET d = 6, e = 7")
+    gateways.arrives("SELECT d, e, mine FROM t", [(6, 7, 5)])
 
 
-def test_the_guard_outlasts_the_owners_commands_for_all_triggers(host: Host) -> None:
-    both = host("CREATE TABLE t (id int PRIMARY KEY, own int, peer int)", shared("t", mirrored=(("own", "peer"),)))
+def test_write_fence_survives_disable_trigger_all(host: Host) -> None:
+    gateways = host("CREATE TABLE t (id int PRIMARY KEY, own int, peer int)", shared("t", mirrored=(("own", "peer"),)))
     with pytest.raises(errors.ReadOnlySqlTransaction):
-        both.app(both.b, "ALTER TABLE t DISABLE TRIGGER ALL; INSERT INTO t VALUES (1)")
+        gateways.app(gateways.b, "ALTER TABLE t DISABLE TRIGGER ALL; INSERT INTO t VALUES (1)")
     with pytest.raises(errors.InsufficientPrivilege):
-        both.app(both.b, "DROP TRIGGER hsmx_cluster_guard ON t")
-    both.migrate("ALTER TABLE t ENABLE TRIGGER USER")
-    both.app(both.a, "INSERT INTO t VALUES (1, 2, 3)")
-    both.arrives("TABLE t", [(1, 3, 2)])
-    assert both.a.execute("TABLE t") == [(1, 2, 3)]
+        gateways.app(gateways.b, "DROP TRIGGER hsmx_cluster_guard ON t")
+    gateways.migrate("ALTER TABLE t ENABLE TRIGGER USER")
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1, 2, 3)")
+    gateways.arrives("TABLE t", [(1, 3, 2)])
+    assert gateways.a.execute("TABLE t") == [(1, 2, 3)]
 
 
 @pytest.mark.parametrize("key", ["", "NOT NULL UNIQUE"])
 def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str) -> None:
-    both = host(f"CREATE TABLE t (id int {key}, v text) PARTITION BY LIST (id)")
+    gateways = host(f"CREATE TABLE t (id int {key}, v text) PARTITION BY LIST (id)")
     attach = "ALTER TABLE t ATTACH PARTITION p2 FOR VALUES IN (2)"
-    both.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE p2 (LIKE t)")
-    both.app(both.a, "INSERT INTO p2 VALUES (2)")
-    both.migrate(attach)
-    both.app(both.a, "INSERT INTO t VALUES (1); UPDATE t SET v = 'x'")
-    both.arrives("TABLE t ORDER BY 1", [(1, "x"), (2, "x")])
+    gateways.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE p2 (LIKE t)")
+    gateways.app(gateways.a, "INSERT INTO p2 VALUES (2)")
+    gateways.migrate(attach)
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1); UPDATE t SET v = 'x'")
+    gateways.arrives("TABLE t ORDER BY 1", [(1, "x"), (2, "x")])
     with pytest.raises(errors.FeatureNotSupported):
-        both.app(both.a, "TRUNCATE p1")
-    both.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
+        gateways.app(gateways.a, "TRUNCATE p1")
+    gateways.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
     with pytest.raises(errors.ReadOnlySqlTransaction):
-        both.app(both.b, "DELETE FROM p2")
-    assert not checks.unprotected(both.b.connection, both.scope)
-    assert not subscriptions.pending_statements(both.b.connection, both.scope)
+        gateways.app(gateways.b, "DELETE FROM p2")
+    assert not checks.unprotected(gateways.b.connection, gateways.scope)
+    assert not subscriptions.pending_statements(gateways.b.connection, gateways.scope)
 
 
 def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
-    both = host(
+    gateways = host(
         "CREATE TABLE t (code text NOT NULL UNIQUE, v int) PARTITION BY LIST (code);"
         "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a', 0)"
     )
@@ -110,120 +110,122 @@ def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> N
         "DROP CONSTRAINT t_pkey",
     )
     for number, step in enumerate(steps, 1):
-        both.app(both.b, f"ALTER TABLE t {step}")
-        both.app(both.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
-        both.arrives("SELECT v FROM t", [(number,)])
-        assert not subscriptions.pending_statements(both.a.connection, both.scope)
-    schema.remove(both.a.connection)
-    assert both.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
+        gateways.app(gateways.b, f"ALTER TABLE t {step}")
+        gateways.app(gateways.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
+        gateways.arrives("SELECT v FROM t", [(number,)])
+        assert not subscriptions.pending_statements(gateways.a.connection, gateways.scope)
+    schema.remove(gateways.a.connection)
+    assert gateways.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 
 
 def test_a_migration_of_another_table_holds_up_no_shared_write(host: Host) -> None:
-    both = host(T + "CREATE TABLE own ()", shared("t", columns=("id",)))
-    with both.a.server.connect(user="hsmx", autocommit=False) as migration:
+    gateways = host(T + "CREATE TABLE own ()", shared("t", columns=("id",)))
+    with gateways.a.server.connect(user="hsmx", autocommit=False) as migration:
         migration.execute("ALTER TABLE own ADD t int")
-        assert both.a.execute("INSERT INTO t DEFAULT VALUES RETURNING id") == [(1,)]
+        assert gateways.a.execute("INSERT INTO t DEFAULT VALUES RETURNING id") == [(1,)]
 
 
 def test_an_open_session_keeps_its_expression_index_when_the_table_becomes_shared(host: Host) -> None:
-    both = host(
+    gateways = host(
         T + "CREATE FUNCTION norm(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';"
         "CREATE TABLE mail (m text); CREATE UNIQUE INDEX ON mail (norm(m))"
     )
     upsert = "INSERT INTO mail VALUES ('A') ON CONFLICT (norm(m)) DO NOTHING"
-    with both.a.server.connect(user="hsmx") as pooled:
+    with gateways.a.server.connect(user="hsmx") as pooled:
         assert pooled.execute(upsert).rowcount == 1
-        both.renew(shared("t", "mail"))
+        gateways.renew(shared("t", "mail"))
         assert pooled.execute(upsert).rowcount == 0
-        schema.remove(both.a.connection)
+        schema.remove(gateways.a.connection)
         assert pooled.execute(upsert).rowcount == 0
 
 
 def test_a_shared_table_is_guarded_against_writes_through_its_local_parent(host: Host) -> None:
-    both = host("CREATE TABLE parent (id int); CREATE TABLE t () INHERITS (parent); INSERT INTO t VALUES (1)")
+    gateways = host("CREATE TABLE parent (id int); CREATE TABLE t () INHERITS (parent); INSERT INTO t VALUES (1)")
     with pytest.raises(errors.ReadOnlySqlTransaction):
-        both.app(both.b, "DELETE FROM parent")
+        gateways.app(gateways.b, "DELETE FROM parent")
 
 
 @pytest.mark.parametrize("column", ["int DEFAULT 7", "uuid PRIMARY KEY DEFAULT gen_random_uuid()"])
 def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: Host, column: str) -> None:
-    both = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
-    both.app(both.b, f"ALTER TABLE t ADD v {column}")
-    both.app(both.a, "DELETE FROM t WHERE id = 1")
-    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)  # it is not confirmed
-    assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
-    both.app(both.a, f"ALTER TABLE t ADD v {column}")
-    assert checks.resync_recreated(both.b.connection, both.a.connection)
-    both.rejoin(both.b, both.a, NO_FORK)
-    assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
+    gateways = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
+    gateways.app(gateways.b, f"ALTER TABLE t ADD v {column}")
+    gateways.app(gateways.a, "DELETE FROM t WHERE id = 1")
+    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)  # it is not confirmed
+    assert checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[0].blocking
+    gateways.app(gateways.a, f"ALTER TABLE t ADD v {column}")
+    assert checks.resync_recreated(gateways.b.connection, gateways.a.connection)
+    gateways.rejoin(gateways.b, gateways.a, NO_FORK)
+    assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 
 def test_no_delete_is_skipped_after_a_column_of_a_table_without_a_key_was_dropped(host: Host) -> None:
-    both = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
-    both.app(both.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
-    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)
-    both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
-    both.app(both.a, "DELETE FROM t WHERE id = 2")
-    both.arrives("SELECT id FROM t", [(3,)])
+    gateways = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
+    gateways.app(gateways.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
+    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)
+    gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
+    gateways.app(gateways.a, "DELETE FROM t WHERE id = 2")
+    gateways.arrives("SELECT id FROM t", [(3,)])
 
 
 def test_a_table_without_a_key_is_added_to_a_running_pair(host: Host) -> None:
-    both = host()
-    both.migrate("CREATE TABLE tag (a int, b json)")
-    both.renew(shared("t", "tag"))
-    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
-    both.app(both.a, "INSERT INTO tag VALUES (1, '1'); UPDATE tag SET a = 2; INSERT INTO t DEFAULT VALUES")
-    both.arrives("SELECT a, id FROM tag, t", [(2, 1)])
+    gateways = host()
+    gateways.migrate("CREATE TABLE tag (a int, b json)")
+    gateways.renew(shared("t", "tag"))
+    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    gateways.app(gateways.a, "INSERT INTO tag VALUES (1, '1'); UPDATE tag SET a = 2; INSERT INTO t DEFAULT VALUES")
+    gateways.arrives("SELECT a, id FROM tag, t", [(2, 1)])
 
 
 def test_a_migration_waits_for_a_request_that_reads_and_then_writes(host: Host) -> None:
-    both = host(T, shared("t", columns=("id",)))
-    with both.a.server.connect(user="hsmx", autocommit=False) as request:
+    gateways = host(T, shared("t", columns=("id",)))
+    with gateways.a.server.connect(user="hsmx", autocommit=False) as request:
         request.execute("TABLE t")
-        migration = threading.Thread(target=both.migrate, args=("ALTER TABLE t ADD more int",))
+        migration = threading.Thread(target=gateways.migrate, args=("ALTER TABLE t ADD more int",))
         migration.start()
-        wait_for(lambda: bool(both.a.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        wait_for(lambda: bool(gateways.a.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
         request.execute("INSERT INTO t DEFAULT VALUES")
     migration.join()
-    both.arrives("SELECT id, more FROM t", [(1, None)])
+    gateways.arrives("SELECT id, more FROM t", [(1, None)])
 
 
-def test_what_is_kept_aside_keeps_no_type_from_being_dropped(host: Host) -> None:
-    both = host("CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood PRIMARY KEY); INSERT INTO t VALUES ('ok')")
-    both.first_copy(both.b, both.a)
-    both.migrate("ALTER TABLE t ALTER v TYPE text; DROP TYPE mood")
-    assert both.app(both.b, 'TABLE hsmx_cluster_aside."public.t"') == [("ok",)]
+def test_archived_copies_do_not_block_dropping_a_type(host: Host) -> None:
+    gateways = host("CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood PRIMARY KEY); INSERT INTO t VALUES ('ok')")
+    gateways.first_copy(gateways.b, gateways.a)
+    gateways.migrate("ALTER TABLE t ALTER v TYPE text; DROP TYPE mood")
+    assert gateways.app(gateways.b, 'TABLE hsmx_cluster_aside."public.t"') == [("ok",)]
 
 
 def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
-    both = host()
-    both.first_copy(both.b, both.a)
+    gateways = host()
+    gateways.first_copy(gateways.b, gateways.a)
     app = Flask(__name__)
     app.secret_key = "x"
     HSMXCluster(app, allow_unprotected=True, firmware_version="1")
-    engine = sa.create_engine("postgresql+psycopg://", creator=both.b.server.connect, poolclass=sa.NullPool)
+    engine = sa.create_engine("postgresql+psycopg://", creator=gateways.b.server.connect, poolclass=sa.NullPool)
     with engine.connect() as connection:
-        found = compare_metadata(MigrationContext.configure(connection, opts={"include_schemas": True}), sa.MetaData())
-    assert [(what, table.name) for what, table in found] == [("remove_table", "t")]
+        differences = compare_metadata(
+            MigrationContext.configure(connection, opts={"include_schemas": True}), sa.MetaData()
+        )
+    assert [(what, table.name) for what, table in differences] == [("remove_table", "t")]
 
 
 # -- keys, names and rights ------------------------------------------------------------------------------------------
 
 
 def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> None:
-    both = host(
+    gateways = host(
         "CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
         shared("t", rows="kind <> 'wan'", key=("kind", "id")),
     )
-    both.migrate(
+    gateways.migrate(
         "ALTER TABLE t ALTER kind TYPE varchar(9); ALTER TABLE t DROP CONSTRAINT t_kind_id_key;"
         "CREATE UNIQUE INDEX ON t (kind, id)"
     )
-    both.app(
-        both.a,
+    gateways.app(
+        gateways.a,
         "INSERT INTO t VALUES (1, 'lan'), (2, 'wan'), (3, 'lan'); DELETE FROM t WHERE id = 3;UPDATE t SET id = id + 10",
     )
-    both.arrives("TABLE t", [(11, "lan")])
+    gateways.arrives("TABLE t", [(11, "lan")])
 
 
 @pytest.mark.parametrize("numbered", ["serial", "int GENERATED ALWAYS AS IDENTITY"])
@@ -236,33 +238,33 @@ def test_each_gateway_numbers_the_rows_of_a_filtered_table_itself(host: Host, nu
         sa.Column("k", sa.Text, unique=True, nullable=False),
     )
     scope = read(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
-    both = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
-    both.migrate("ALTER TABLE t ADD v int")
-    both.app(both.b, "INSERT INTO t (k) VALUES ('wan')")
-    both.app(both.a, "INSERT INTO t (k) VALUES ('lan'); UPDATE t SET v = 1")
-    both.arrives("TABLE t ORDER BY 1", [(1, "wan", None), (2, "lan", 1)])
-    fork = both.promote(both.b, both.a)
-    both.app(both.b, "INSERT INTO t (k) VALUES ('new'); UPDATE t SET v = 2")
-    both.rejoin(both.a, both.b, fork, most_applied=-1)
-    assert both.a.execute("TABLE t ORDER BY 1") == [(1, "lan", 2), (2, "new", 2)]
+    gateways = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
+    gateways.migrate("ALTER TABLE t ADD v int")
+    gateways.app(gateways.b, "INSERT INTO t (k) VALUES ('wan')")
+    gateways.app(gateways.a, "INSERT INTO t (k) VALUES ('lan'); UPDATE t SET v = 1")
+    gateways.arrives("TABLE t ORDER BY 1", [(1, "wan", None), (2, "lan", 1)])
+    fork = gateways.promote(gateways.b, gateways.a)
+    gateways.app(gateways.b, "INSERT INTO t (k) VALUES ('new'); UPDATE t SET v = 2")
+    gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
+    assert gateways.a.execute("TABLE t ORDER BY 1") == [(1, "lan", 2), (2, "new", 2)]
 
 
 def test_rows_are_renumbered_under_a_deferrable_key(host: Host) -> None:
-    both = host("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, v text)")
-    both.app(both.a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c'); UPDATE t SET id = id + 1")
-    both.arrives("TABLE t ORDER BY 1", [(2, "a"), (3, "b"), (4, "c")])
+    gateways = host("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, v text)")
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c'); UPDATE t SET id = id + 1")
+    gateways.arrives("TABLE t ORDER BY 1", [(2, "a"), (3, "b"), (4, "c")])
 
 
 @pytest.mark.parametrize("path", ["ALTER ROLE hsmx SET search_path = 'My App'", ""])
 def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
-    both = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
-    both.app(both.a, 'INSERT INTO "My App".t DEFAULT VALUES')
-    both.arrives('SELECT id FROM "My App".t', [(1,)])
-    assert list(table_checks.declared_layouts(both.a.connection, shared("t"))) == ["public.t"]
+    gateways = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
+    gateways.app(gateways.a, 'INSERT INTO "My App".t DEFAULT VALUES')
+    gateways.arrives('SELECT id FROM "My App".t', [(1,)])
+    assert list(table_checks.declared_layouts(gateways.a.connection, shared("t"))) == ["public.t"]
 
 
-def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) -> None:
-    both = host(
+def test_rows_that_violate_unvalidated_checks_replicate_in_a_hardened_database(host: Host) -> None:
+    gateways = host(
         """
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
         CREATE TABLE own (v text); INSERT INTO own VALUES ('old'), ('new');
@@ -271,13 +273,13 @@ def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) 
         DELETE FROM own WHERE v = 'old'; ALTER TABLE t ADD CHECK (id > 0) NOT VALID""",
         before="REVOKE ALL ON DATABASE hsmx FROM PUBLIC; REVOKE ALL ON SCHEMA public FROM PUBLIC",
     )
-    both.first_copy(both.b, both.a)
-    both.app(both.a, "INSERT INTO t VALUES (1, 'new')")
-    both.arrives("TABLE t ORDER BY 1", [(-1, "old"), (1, "new")])
-    schema.remove(both.b.connection)
-    assert both.b.execute("SELECT proconfig FROM pg_proc WHERE proname = 'known'") == [(None,)]
+    gateways.first_copy(gateways.b, gateways.a)
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'new')")
+    gateways.arrives("TABLE t ORDER BY 1", [(-1, "old"), (1, "new")])
+    schema.remove(gateways.b.connection)
+    assert gateways.b.execute("SELECT proconfig FROM pg_proc WHERE proname = 'known'") == [(None,)]
     with pytest.raises(errors.CheckViolation):
-        both.app(both.b, "INSERT INTO t VALUES (2, 'old')")
+        gateways.app(gateways.b, "INSERT INTO t VALUES (2, 'old')")
 
 
 # -- the host's settings ---------------------------------------------------------------------------------------------
@@ -290,38 +292,38 @@ def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) 
         "ROLE hsmx SET synchronous_commit = local",
     ],
 )
-def test_a_commit_waits_for_the_other_gateway_whatever_is_set(host: Host, setting: str) -> None:
-    both = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
-    subscriptions.forget_subscriptions(both.b.connection)
-    commit_mode.set_name(both.a.connection, SUBSCRIPTION)
-    wait_for(lambda: both.app(both.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
-    both.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
-    both.app(both.a, "INSERT INTO own VALUES (1)")
-    writer = threading.Thread(target=both.app, args=(both.a, "INSERT INTO t DEFAULT VALUES"))
+def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: str) -> None:
+    gateways = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
+    subscriptions.forget_subscriptions(gateways.b.connection)
+    commit_mode.set_name(gateways.a.connection, SUBSCRIPTION)
+    wait_for(lambda: gateways.app(gateways.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
+    gateways.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
+    gateways.app(gateways.a, "INSERT INTO own VALUES (1)")
+    writer = threading.Thread(target=gateways.app, args=(gateways.a, "INSERT INTO t DEFAULT VALUES"))
     writer.start()
-    wait_for(lambda: both.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
-    commit_mode.set_name(both.a.connection, "")
+    wait_for(lambda: gateways.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
+    commit_mode.set_name(gateways.a.connection, "")
     writer.join()
 
 
 def test_a_new_table_is_copied_whatever_limits_the_host_has_set(host: Host) -> None:
-    both = host(T + "CREATE TABLE new (id int PRIMARY KEY); ALTER TABLE new ENABLE ROW LEVEL SECURITY")
-    both.app(both.a, "INSERT INTO new SELECT generate_series(1, 100000)")
-    both.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
-    both.renew(shared("t", "new"))
-    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
-    both.arrives("SELECT count(*) FROM new", [(100000,)])
+    gateways = host(T + "CREATE TABLE new (id int PRIMARY KEY); ALTER TABLE new ENABLE ROW LEVEL SECURITY")
+    gateways.app(gateways.a, "INSERT INTO new SELECT generate_series(1, 100000)")
+    gateways.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
+    gateways.renew(shared("t", "new"))
+    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    gateways.arrives("SELECT count(*) FROM new", [(100000,)])
 
 
 def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
     """It is while it reads a large transaction of a local table."""
-    both = host()
-    both.settle(both.a, both.b)
-    (before,) = subscriptions.streams(both.b.connection)
-    both.a.server.freeze()
-    both.b.execute("SELECT pg_sleep(4.5)")
-    both.a.server.thaw()
-    assert subscriptions.streams(both.b.connection)[0].worker_pid == before.worker_pid
+    gateways = host()
+    gateways.settle(gateways.a, gateways.b)
+    (before,) = subscriptions.streams(gateways.b.connection)
+    gateways.a.server.freeze()
+    gateways.b.execute("SELECT pg_sleep(4.5)")
+    gateways.a.server.thaw()
+    assert subscriptions.streams(gateways.b.connection)[0].worker_pid == before.worker_pid
 
 
 # -- what stops a worker ---------------------------------------------------------------------------------------------
@@ -335,13 +337,13 @@ def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
     ],
 )
 def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, how: str) -> None:
-    both = host(T + more)
-    both.app(both.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
-    both.app(both.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
-    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)
-    both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
-    both.app(both.a, "INSERT INTO t (v) VALUES ('newer')")
-    both.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
+    gateways = host(T + more)
+    gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
+    gateways.app(gateways.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
+    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)
+    gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
+    gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('newer')")
+    gateways.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
 
 
 @pytest.mark.parametrize(
@@ -360,34 +362,34 @@ def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, ho
         ),
     ],
 )
-def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, remedy: str) -> None:
-    both = host(
+def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advice: str, remedy: str) -> None:
+    gateways = host(
         "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);CREATE TABLE rest PARTITION OF t DEFAULT"
     )
-    both.b.execute(cause)
-    both.app(both.a, "INSERT INTO t VALUES (1, 'a')")
-    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 1)
-    failure = checks.last_failure(both.b.connection)
+    gateways.b.execute(cause)
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'a')")
+    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 1)
+    failure = checks.last_failure(gateways.b.connection)
     assert "public.t" in failure
     assert advice in remedy_for(failure)
     assert is_conflict(failure) == (advice == "conflicts with the change")
     if not is_conflict(failure):
-        assert both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
-    both.b.execute(remedy)
-    both.arrives("TABLE t", [(1, "a")])
+        assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
+    gateways.b.execute(remedy)
+    gateways.arrives("TABLE t", [(1, "a")])
 
 
-def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
-    both = host(T + "CREATE TABLE bill (id int PRIMARY KEY)")
-    both.app(both.a, "INSERT INTO bill VALUES (1)")
-    both.app(both.b, "ALTER TABLE bill ADD CHECK (id > 1)")
-    both.renew(shared("t", "bill"))
-    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
-    wait_for(lambda: "bill_id_check" in checks.last_failure(both.b.connection))
-    found = checks.check_database(
-        both.b.connection, checks.CheckedGateway(both.scope, both.scope, "b", "a", both.a.id), None
+def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
+    gateways = host(T + "CREATE TABLE bill (id int PRIMARY KEY)")
+    gateways.app(gateways.a, "INSERT INTO bill VALUES (1)")
+    gateways.app(gateways.b, "ALTER TABLE bill ADD CHECK (id > 1)")
+    gateways.renew(shared("t", "bill"))
+    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    wait_for(lambda: "bill_id_check" in checks.last_failure(gateways.b.connection))
+    report = checks.check_database(
+        gateways.b.connection, checks.CheckedGateway(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
     )
-    assert "table_copying" in {finding.key for finding in found.findings}
+    assert "table_copying" in {finding.key for finding in report.findings}
 
 
 # -- sequences -------------------------------------------------------------------------------------------------------
@@ -406,29 +408,31 @@ def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
         ("START 900 MAXVALUE 999 CYCLE", "int UNIQUE DEFAULT nextval('s')", 700),
     ],
 )
-def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, column: str, drawn: int) -> None:
-    both = host(
+def test_sequences_neither_repeat_nor_run_out_after_failovers(
+    host: Host, sequence: str, column: str, drawn: int
+) -> None:
+    gateways = host(
         f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
         f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}"
     )
-    Sequences(both.a.connection, both.scope).publish_positions(both.a.connection)
-    both.app(both.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
-    both.arrives("SELECT count(*) FROM t", [(drawn,)])
-    both.promote(both.b, both.a)
-    both.app(both.b, "INSERT INTO t SELECT FROM generate_series(1, 10)")
-    assert both.b.execute("SELECT count(DISTINCT v) FROM t") == [(drawn + 10,)]
+    Sequences(gateways.a.connection, gateways.scope).publish_positions(gateways.a.connection)
+    gateways.app(gateways.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
+    gateways.arrives("SELECT count(*) FROM t", [(drawn,)])
+    gateways.promote(gateways.b, gateways.a)
+    gateways.app(gateways.b, "INSERT INTO t SELECT FROM generate_series(1, 10)")
+    assert gateways.b.execute("SELECT count(DISTINCT v) FROM t") == [(drawn + 10,)]
 
 
 @pytest.mark.parametrize("owner", ["t.id", "NONE"])
-def test_a_sequence_that_a_trigger_draws_from(host: Host, owner: str) -> None:
-    both = host(f"""CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE bill_no OWNED BY {owner};
+def test_sequence_used_by_a_trigger_is_advanced(host: Host, owner: str) -> None:
+    gateways = host(f"""CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE bill_no OWNED BY {owner};
         CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
             'BEGIN NEW.id := 2026000000 + nextval(TG_ARGV[0]); RETURN NEW; END';
         CREATE TRIGGER number BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION number('bill_no')""")
-    both.app(both.a, "INSERT INTO t SELECT FROM generate_series(1, 2000)")
-    both.arrives("SELECT count(*) FROM t", [(2000,)])
-    both.promote(both.b, both.a)
-    assert both.app(both.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [(2026003001,)]
+    gateways.app(gateways.a, "INSERT INTO t SELECT FROM generate_series(1, 2000)")
+    gateways.arrives("SELECT count(*) FROM t", [(2000,)])
+    gateways.promote(gateways.b, gateways.a)
+    assert gateways.app(gateways.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [(2026003001,)]
 
 
 # -- checks before forming -------------------------------------------------------------------------------------------
@@ -477,7 +481,7 @@ def test_what_cannot_be_replicated_is_refused_and_the_remedy_helps(
         assert not list(check_tables(connection, scope.shared_names(), scope))
 
 
-def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
+def test_undeclared_tables_are_reported(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
         (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
@@ -487,17 +491,19 @@ def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
 
 
 def test_a_constraint_is_the_same_after_a_dump_was_restored(host: Host) -> None:
-    both = host("CREATE TABLE t (v varchar(9) PRIMARY KEY CONSTRAINT c CHECK (v IN ('x', 'it''s')))")
-    ((dumped,),) = both.b.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c'")
-    both.app(both.b, f"ALTER TABLE t DROP CONSTRAINT c, ADD {dumped}")
-    assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a") == []
+    gateways = host("CREATE TABLE t (v varchar(9) PRIMARY KEY CONSTRAINT c CHECK (v IN ('x', 'it''s')))")
+    ((dumped,),) = gateways.b.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c'")
+    gateways.app(gateways.b, f"ALTER TABLE t DROP CONSTRAINT c, ADD {dumped}")
+    assert checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
 
 
 def test_enums_and_long_constraints_are_compared(host: Host) -> None:
-    both = host(f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))")
-    both.app(both.a, "ALTER TYPE mood ADD VALUE 'sold'")
-    (finding,) = checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")
+    gateways = host(
+        f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))"
+    )
+    gateways.app(gateways.a, "ALTER TYPE mood ADD VALUE 'sold'")
+    (finding,) = checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")
     assert finding.blocking
     assert "'sold'" in finding.text
-    (layout,) = table_checks.declared_layouts(both.a.connection, both.scope).values()
+    (layout,) = table_checks.declared_layouts(gateways.a.connection, gateways.scope).values()
     assert Layout.from_dict(layout.to_dict()) == layout

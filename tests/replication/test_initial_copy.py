@@ -24,13 +24,13 @@ NOT_READY = "SELECT count(*) FROM pg_index WHERE NOT (indisready AND indisvalid)
 
 
 @pytest.fixture
-def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
+def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
     """Gateway ``a`` has rows, ``b`` has others, and nothing is followed yet; every table counts as large."""
     monkeypatch.setattr(initial_copy, "RANGE_PAGES", 2)
     monkeypatch.setattr(initial_copy, "REINDEX_PAGES", 0)
-    two = TwoGateways(pair)
-    subscriptions.forget_subscriptions(two.b.connection)
-    for gateway in (two.a, two.b):
+    gateways = TwoGateways(pair)
+    subscriptions.forget_subscriptions(gateways.b.connection)
+    for gateway in (gateways.a, gateways.b):
         gateway.execute(f"""
             INSERT INTO voucher SELECT n, '{gateway.name}' || n, n FROM generate_series(1, 3000) n;
             INSERT INTO voucher VALUES (5000, 'photo', 1, true, repeat('\\x00\\t', 3000));
@@ -40,66 +40,68 @@ def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
             INSERT INTO link VALUES ('sync', '10.0.0.1', '10.0.0.2');
             INSERT INTO log SELECT n, '{gateway.name}' FROM generate_series(1, 2000) n;
             INSERT INTO licence VALUES (1, '{gateway.name}')""")
-    yield two
-    two.close()
+    yield gateways
+    gateways.close()
 
 
-def copy(two: TwoGateways) -> Progress:
+def copy(gateways: TwoGateways) -> Progress:
     progress = Progress()
-    with connect(two.a.server.dsn) as peer:
-        follow.first_copy(two.between(two.b, peer, two.a), two.scope, SYSTEM, progress)
+    with connect(gateways.a.server.dsn) as peer:
+        follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, SYSTEM, progress)
     return progress
 
 
-def alike(two: TwoGateways) -> None:
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal, two.verify(two.a, two.b)
-    two.a.execute("UPDATE voucher SET minutes = 7 WHERE id < 10; INSERT INTO log VALUES (9999, 'later')")
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal
-    assert fetch_one(two.b.connection, NOT_READY) == 0
+def assert_equal_data(gateways: TwoGateways) -> None:
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal, gateways.verify(gateways.a, gateways.b)
+    gateways.a.execute("UPDATE voucher SET minutes = 7 WHERE id < 10; INSERT INTO log VALUES (9999, 'later')")
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert fetch_one(gateways.b.connection, NOT_READY) == 0
     with pytest.raises(psycopg.errors.UniqueViolation):
-        two.b.execute("INSERT INTO voucher VALUES (6000, 'a1')")
+        gateways.b.execute("INSERT INTO voucher VALUES (6000, 'a1')")
 
 
-def test_it_becomes_a_copy_and_keeps_what_is_its_own(two: TwoGateways) -> None:
-    before = fetch_one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
-    progress = copy(two)
-    alike(two)
-    assert fetch_one(two.b.connection, "SELECT text FROM public.licence") == "b"
-    assert two.b.execute("SELECT scope, value FROM setting ORDER BY scope") == [("own", "b"), ("shared", "a")]
-    assert two.b.execute("SELECT host(own_ip), host(peer_ip) FROM link") == [("10.0.0.2", "10.0.0.1")]
-    assert two.b.execute("SELECT name, local_note FROM guest") == [("of a", "none")]
+def test_initial_copy_matches_the_peer_and_keeps_local_data(gateways: TwoGateways) -> None:
+    before = fetch_one(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
+    progress = copy(gateways)
+    assert_equal_data(gateways)
+    assert fetch_one(gateways.b.connection, "SELECT text FROM public.licence") == "b"
+    assert gateways.b.execute("SELECT scope, value FROM setting ORDER BY scope") == [("own", "b"), ("shared", "a")]
+    assert gateways.b.execute("SELECT host(own_ip), host(peer_ip) FROM link") == [("10.0.0.2", "10.0.0.1")]
+    assert gateways.b.execute("SELECT name, local_note FROM guest") == [("of a", "none")]
     assert (
-        fetch_one(two.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'")
+        fetch_one(
+            gateways.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
+        )
         == (before)
         == 3000
     )
-    assert two.b.execute("SELECT copying, joined_system FROM hsmx_cluster.node") == [(False, SYSTEM)]
+    assert gateways.b.execute("SELECT copying, joined_system FROM hsmx_cluster.node") == [(False, SYSTEM)]
     assert progress.done == progress.total > 5000
     assert progress.tables_done == progress.tables > 7
     assert progress.done_bytes > 0.9 * progress.total_bytes
     # Nothing of the copy counts as written here.
-    slot = Slot(subscriptions.slot_of("hsmx_cluster", two.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
-    assert keep(two.b.connection, Source(two.b.id, 1), [slot]).rows == 0
+    slot = Slot(subscriptions.slot_of("hsmx_cluster", gateways.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
+    assert keep(gateways.b.connection, Source(gateways.b.id, 1), [slot]).rows == 0
 
 
-def test_time_limits_that_the_host_has_set_end_nothing_of_ours(two: TwoGateways) -> None:
+def test_host_timeouts_do_not_abort_the_copy(gateways: TwoGateways) -> None:
     for gateway, limit in (
-        (two.a, "idle_in_transaction_session_timeout"),
-        (two.b, "statement_timeout"),
-        (two.b, "idle_session_timeout"),
+        (gateways.a, "idle_in_transaction_session_timeout"),
+        (gateways.b, "statement_timeout"),
+        (gateways.b, "idle_session_timeout"),
     ):
         gateway.execute(f"ALTER DATABASE {DATABASE} SET {limit} = '1ms'")
-    copy(two)
-    alike(two)
+    copy(gateways)
+    assert_equal_data(gateways)
 
 
-def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
+def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
     over = threading.Event()
 
     def write() -> None:
-        with connect(two.a.server.dsn) as connection:
+        with connect(gateways.a.server.dsn) as connection:
             number = 10_000
             while not over.is_set():
                 number += 1
@@ -110,12 +112,12 @@ def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        copy(two)
+        copy(gateways)
     finally:
         over.set()
         writer.join()
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal, two.verify(two.a, two.b)
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal, gateways.verify(gateways.a, gateways.b)
 
 
 @pytest.mark.parametrize(
@@ -132,8 +134,8 @@ def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
         (subscriptions, "advance_origin"),
     ],
 )
-def test_what_was_interrupted_is_begun_again(
-    two: TwoGateways, owner: Any, name: str, monkeypatch: pytest.MonkeyPatch
+def test_interrupted_copy_restarts(
+    gateways: TwoGateways, owner: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     original: Callable[..., Any] = getattr(owner, name)
     power = threading.Lock()
@@ -141,45 +143,47 @@ def test_what_was_interrupted_is_begun_again(
     def then_crash(*arguments: Any, **parameters: Any) -> None:
         original(*arguments, **parameters)
         if power.acquire(blocking=False):  # several copy at the same time: the power fails once
-            two.b.server.kill()
+            gateways.b.server.kill()
         raise OSError("power cut")
 
     with monkeypatch.context() as patch:
         patch.setattr(owner, name, then_crash)
         with pytest.raises((OSError, psycopg.Error, DatabaseFailure)):
-            copy(two)
-    two.b.restart()
+            copy(gateways)
+    gateways.b.restart()
     with pytest.raises(DatabaseFailure, match="did not finish"):
-        two.promote(two.b, two.a)
-    copy(two)
-    alike(two)
+        gateways.promote(gateways.b, gateways.a)
+    copy(gateways)
+    assert_equal_data(gateways)
     assert fetch_one(
-        two.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
+        gateways.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
     ) == (3000), "its own data, not the half of the other one's"
 
 
-def test_leaving_after_an_interruption_leaves_whole_indexes(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leaving_after_an_interrupted_copy_rebuilds_the_indexes(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(initial_copy.Copy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         with pytest.raises(OSError, match="interrupted"):
-            copy(two)
-    assert fetch_one(two.b.connection, NOT_READY) > 0
-    follow.rebuild_indexes(two.b.connection, lambda: connect(two.b.server.dsn))
-    assert fetch_one(two.b.connection, NOT_READY) == 0
+            copy(gateways)
+    assert fetch_one(gateways.b.connection, NOT_READY) > 0
+    follow.rebuild_indexes(gateways.b.connection, lambda: connect(gateways.b.server.dsn))
+    assert fetch_one(gateways.b.connection, NOT_READY) == 0
 
 
-def test_a_server_that_cannot_reach_the_other_one_says_so_before_anything_is_touched(
-    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+def test_unreachable_peer_is_reported_before_data_is_touched(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(two, "conninfo", lambda _: "host=127.0.0.2 port=1 dbname=hsmx user=follower password=x")
+    monkeypatch.setattr(gateways, "conninfo", lambda _: "host=127.0.0.2 port=1 dbname=hsmx user=follower password=x")
     with pytest.raises(DatabaseFailure, match="could not connect"):
-        copy(two)
-    assert two.b.execute("SELECT copying FROM hsmx_cluster.node") == [(False,)]
+        copy(gateways)
+    assert gateways.b.execute("SELECT copying FROM hsmx_cluster.node") == [(False,)]
 
 
-def test_a_missing_column_is_said_before_anything_is_touched(two: TwoGateways) -> None:
-    two.b.execute("ALTER TABLE voucher DROP minutes")
+def test_missing_column_is_reported_before_data_is_touched(gateways: TwoGateways) -> None:
+    gateways.b.execute("ALTER TABLE voucher DROP minutes")
     with pytest.raises(SchemaMismatch, match="has no column minutes"):
-        copy(two)
-    assert fetch_one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
-    assert not fetch_one(two.b.connection, "SELECT copying FROM hsmx_cluster.node")
+        copy(gateways)
+    assert fetch_one(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
+    assert not fetch_one(gateways.b.connection, "SELECT copying FROM hsmx_cluster.node")

@@ -21,7 +21,7 @@ TABLES = "CREATE TABLE voucher (id integer PRIMARY KEY, code text); CREATE TABLE
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     a, b = (
         Side(server, own, other, SCOPE, TABLES)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
@@ -35,12 +35,12 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def rows(side: Side, table: str) -> int:
-    return int(fetch_one(side.connection, f"SELECT count(*) FROM {table}"))
+def rows(gateway: Side, table: str) -> int:
+    return int(fetch_one(gateway.connection, f"SELECT count(*) FROM {table}"))
 
 
-def test_truncate_and_a_large_row_and_a_large_transaction(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[Side, Side]) -> None:
+    a, b = gateways
     a.connection.execute("INSERT INTO voucher VALUES (1, 'gone')")
     a.connection.execute("TRUNCATE voucher, log")
     a.connection.execute("INSERT INTO voucher SELECT 2, string_agg(md5(n::text), '') FROM generate_series(1, 32768) n")
@@ -53,9 +53,9 @@ def test_truncate_and_a_large_row_and_a_large_transaction(sides: tuple[Side, Sid
     assert rows(b, "voucher") == 500_001
 
 
-def test_a_gateway_that_is_long_busy_with_one_change_is_not_taken_for_dead(sides: tuple[Side, Side]) -> None:
+def test_long_apply_does_not_time_out_the_connection(gateways: tuple[Side, Side]) -> None:
     """While it applies it answers nothing; a stream that was ended would begin the change from its beginning."""
-    a, b = sides
+    a, b = gateways
     commit_mode.set_name(a.connection, "")
 
     def senders() -> list[Any]:

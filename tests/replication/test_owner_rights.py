@@ -115,66 +115,67 @@ class Spied:
 
 def test_no_kind_of_host_code_runs_as_superuser_from_forming_to_migration(pair: Pair) -> None:
     spied = Spied(pair)
-    with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as both:
-        a = both.a
-        b = both.b
-        both.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
-        both.app(a, "INSERT INTO visit VALUES ('sad', '{1}', 'a'), ('glad', '{2}', 'a')")
-        both.app(a, "INSERT INTO usage VALUES (1, 'wan')")
+    with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as gateways:
+        a = gateways.a
+        b = gateways.b
+        gateways.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
+        gateways.app(a, "INSERT INTO visit VALUES ('sad', '{1}', 'a'), ('glad', '{2}', 'a')")
+        gateways.app(a, "INSERT INTO usage VALUES (1, 'wan')")
         spied.kinds()
 
-        both.first_copy(b, a)
+        gateways.first_copy(b, a)
         storing = {"domain", "generated", "default", "index", "trigger", "deferred"}
         assert spied.kinds() >= storing | {"element", "partition", "planner", "predicate", "statistics"}
 
-        both.settle(a, b)
-        fork = both.promote(b, a)
+        gateways.settle(a, b)
+        fork = gateways.promote(b, a)
         assert "statistics" in spied.kinds()
         for gateway, price in ((a, 10), (b, 20)):
-            both.app(
+            gateways.app(
                 gateway, f"INSERT INTO sale (price) VALUES ({price}); UPDATE sale SET price = {price} WHERE id = 1"
             )
-            both.app(gateway, f"UPDATE visit SET note = '{price}'; INSERT INTO usage VALUES (1, '{price}')")
+            gateways.app(gateway, f"UPDATE visit SET note = '{price}'; INSERT INTO usage VALUES (1, '{price}')")
         spied.kinds()
-        with connect(both.conninfo(b)) as peer:
-            rejoin(both.between(a, peer, b), both.scope, fork)
+        with connect(gateways.conninfo(b)) as peer:
+            rejoin(gateways.between(a, peer, b), gateways.scope, fork)
         assert spied.kinds() >= storing | {"element", "cast", "range"}
 
-        both.settle(b, a)
-        with connect(both.conninfo(b)) as peer:
-            assert verify(peer, a.connection, both.scope, a.id, chunk=1).equal
+        gateways.settle(b, a)
+        with connect(gateways.conninfo(b)) as peer:
+            assert verify(peer, a.connection, gateways.scope, a.id, chunk=1).equal
         assert spied.kinds() >= {"element", "statistics"}
 
         with a.server.connect() as admin:
             admin.execute("SET session_replication_role = replica")
             admin.execute("UPDATE visit SET note = 'spoilt'")
-        with connect(both.conninfo(b)) as peer:
-            result = verify(peer, a.connection, both.scope, a.id)
+        with connect(gateways.conninfo(b)) as peer:
+            result = verify(peer, a.connection, gateways.scope, a.id)
             assert (
-                repair.quarantine_differences(Replicas(peer, a.connection, both.scope, a.id), result).quarantined == 2
+                repair.quarantine_differences(Replicas(peer, a.connection, gateways.scope, a.id), result).quarantined
+                == 2
             )
         assert [row.note for row in a.quarantine()].count(FOUND_BY_COMPARISON) == 2
         assert "element" in spied.kinds()
 
-        both.app(
+        gateways.app(
             b,
             """CREATE TABLE usage_2 (LIKE usage, CHECK (spy('attached', month) = 2));
                INSERT INTO usage_2 VALUES (2, 'x');
                ALTER TABLE usage ATTACH PARTITION usage_2 FOR VALUES IN (2); ALTER TABLE usage ADD note text;
                SET constraint_exclusion = on; INSERT INTO alembic_version VALUES ('first')""",
         )
-        both.app(b, "TRUNCATE usage")
+        gateways.app(b, "TRUNCATE usage")
         assert spied.kinds() >= {"attached", "partition", "exclusion", "planner"}
 
 
 @pytest.mark.thorough
 def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -> None:
     spied = Spied(pair)
-    with closing(Hosted(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as both:
-        both.renew(SCOPE)
+    with closing(Hosted(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
+        gateways.renew(SCOPE)
         spied.kinds()
-        with connect(both.conninfo(both.a)) as peer:
-            assert checks.subscribe_new_tables(both.b.connection, peer, both.scope)
+        with connect(gateways.conninfo(gateways.a)) as peer:
+            assert checks.subscribe_new_tables(gateways.b.connection, peer, gateways.scope)
         assert spied.kinds() >= {"planner", "trigger", "deferred"}
 
 
@@ -182,11 +183,11 @@ def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -
 def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migration(pair: Pair) -> None:
     tables = """CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2);
                 ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
-    with closing(Hosted(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as both:
-        both.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
-        assert checks.resync_recreated(both.b.connection, both.a.connection)
-        both.rejoin(both.b, both.a, Fork(2, "0/0", "0/0"))
-        assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
+    with closing(Hosted(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
+        gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
+        assert checks.resync_recreated(gateways.b.connection, gateways.a.connection)
+        gateways.rejoin(gateways.b, gateways.a, Fork(2, "0/0", "0/0"))
+        assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 
 def test_no_superuser_session_opens_while_the_app_owns_the_clusters_schema(pair: Pair) -> None:
@@ -239,7 +240,7 @@ def database(pair: Pair) -> Iterator[Database]:
     spied.kinds()
 
 
-def test_what_the_host_leaves_in_the_session_never_runs_as_superuser(database: Database) -> None:
+def test_host_code_left_in_the_session_never_runs_as_superuser(database: Database) -> None:
     agent = database.agent
     runner = f"pg_temp.hsmx_cluster_as_{fetch_one(agent, 'SELECT %s::regrole::oid', OWNER)}"
     database.app("CREATE FUNCTION lower(varchar) RETURNS text RETURN note('shadow')::text")

@@ -102,7 +102,7 @@ def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
 
 
 @given(changes())
-def test_each_change_means_what_the_protocol_says(change: tuple[Relation, bytes, object]) -> None:
+def test_each_change_decodes_as_the_protocol_specifies(change: tuple[Relation, bytes, object]) -> None:
     relation, data, meaning = change
     for given_as in (bytes, memoryview):  # psycopg compiled, and in pure Python
         decoder = Decoder()
@@ -151,7 +151,7 @@ def test_any_bytes_give_a_message_or_the_typed_error(data: bytes) -> None:
 
 
 @given(POSITIONS, POSITIONS, st.integers(-(2**40), 2**55), st.integers(0, 2**32 - 1))
-def test_begin_and_commit(first: int, second: int, microseconds: int, xid: int) -> None:
+def test_begin_and_commit_are_decoded(first: int, second: int, microseconds: int, xid: int) -> None:
     decoder = Decoder()
     moment = EPOCH + timedelta(microseconds=microseconds)
     assert decoder.decode(b"B" + struct.pack(">QqI", first, microseconds, xid)) == Begin(first, moment, xid)
@@ -159,7 +159,7 @@ def test_begin_and_commit(first: int, second: int, microseconds: int, xid: int) 
 
 
 @given(POSITIONS, NAMES, st.binary(max_size=20), st.booleans())
-def test_origin_type_and_message(lsn: int, text: str, content: bytes, transactional: bool) -> None:
+def test_origin_type_and_message_are_decoded(lsn: int, text: str, content: bytes, transactional: bool) -> None:
     decoder = Decoder()
     assert decoder.decode(b"O" + struct.pack(">Q", lsn) + name(text)) == Origin(lsn, text)
     assert decoder.decode(b"Y" + struct.pack(">I", 7) + name("s") + name(text)) == Type(7, "s", text)
@@ -168,12 +168,12 @@ def test_origin_type_and_message(lsn: int, text: str, content: bytes, transactio
 
 
 @given(POSITIONS)
-def test_positions_are_written_as_postgresql_writes_them(position: int) -> None:
+def test_lsns_are_formatted_as_in_postgresql(position: int) -> None:
     assert pgoutput.lsn_to_int(pgoutput.int_to_lsn(position)) == position
 
 
 @pytest.mark.parametrize("text", ["", "0", "0/", "/0", "0/-1", "0/G", "123456789/0", "0/0 ", "٠/0"])
-def test_a_position_of_another_form_is_refused(text: str) -> None:
+def test_malformed_lsn_is_refused(text: str) -> None:
     with pytest.raises(MalformedMessage):
         pgoutput.lsn_to_int(text)
 

@@ -24,7 +24,7 @@ def _count(server: PostgresServer) -> int:
 
 
 @pytest.mark.parametrize("end", ["kill", "immediate", "fast", "smart"])
-def test_what_was_committed_is_there_after_every_end(pair: Pair, end: str) -> None:
+def test_committed_rows_survive_every_kind_of_shutdown(pair: Pair, end: str) -> None:
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
         connection.execute("INSERT INTO t VALUES (1)")
@@ -79,7 +79,7 @@ def test_the_server_is_never_root(pair: Pair) -> None:
     assert pair.a.data.stat().st_uid == (os.geteuid() or 61004)
 
 
-def test_tests_leave_nothing_to_each_other(pair: Pair) -> None:
+def test_tests_share_no_server_state(pair: Pair) -> None:
     for server in (pair.a, pair.b):
         with server.connect() as connection:
             assert connection.execute("SELECT 1 FROM pg_class WHERE relname = 't'").fetchall() == []

@@ -24,7 +24,7 @@ from .conftest import Pair
 from .stock import LINKS, PEER, Ready, eventually, hba, refused
 
 
-def test_a_stock_server_becomes_ready(ready: Ready) -> None:
+def test_default_server_becomes_ready(ready: Ready) -> None:
     assert set(ready.before) == {
         "database_setting",
         "database_role",
@@ -68,14 +68,14 @@ def test_a_second_run_changes_nothing(ready: Ready) -> None:
         assert hba(ready.server).read_bytes() == content
 
 
-def test_what_an_operator_has_set_generously_stays(ready: Ready) -> None:
+def test_higher_operator_settings_are_kept(ready: Ready) -> None:
     with ready.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '9GB'")
         connection.execute("ALTER SYSTEM SET max_sync_workers_per_subscription = 6")
         assert prepare(connection, LINKS, ready.credentials).changes == ()
 
 
-def test_preparing_mends_what_was_broken_and_keeps_the_peers_addresses(
+def test_prepare_repairs_damage_and_keeps_the_peers_addresses(
     ready: Ready, open_to_peer: psycopg.Connection[Any]
 ) -> None:
     with ready.server.connect() as connection:
@@ -124,13 +124,13 @@ def test_no_secret_is_in_the_log(ready: Ready) -> None:
         assert secret not in ready.log
 
 
-def test_the_servers_key_is_its_own(ready: Ready) -> None:
+def test_each_server_gets_its_own_key(ready: Ready) -> None:
     key = ready.server.data / "server.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.stat().st_uid == ready.server.data.stat().st_uid
 
 
-def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
+def test_unreplicable_shared_tables_are_reported(ready: Ready) -> None:
     with ready.server.connect() as connection:
         connection.execute("""
             CREATE SCHEMA t; SET search_path = t;

@@ -21,7 +21,7 @@ from .conftest import Pair
 from .stock import Ready
 
 
-def test_servers_of_the_tests_are_from_one_image(pair: Pair) -> None:
+def test_test_servers_share_one_image(pair: Pair) -> None:
     """So all that is tried here holds for servers with one system identifier, too."""
     identifiers = set()
     for server in (pair.a, pair.b):

@@ -15,36 +15,36 @@ from flask_hsmx_cluster.replication.names import FOLLOWING, SUBSCRIPTION
 
 from .conftest import Pair
 from .side import Side, wait_until
-from .tables import NUMBERED, client, contents, rows, two_sides
+from .tables import NUMBERED, client, contents, rows, two_gateways
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     """Two databases, both passive."""
-    with two_sides(pair) as sides:
-        yield sides
+    with two_gateways(pair) as gateways:
+        yield gateways
 
 
 @pytest.fixture
-def following(sides: tuple[Side, Side]) -> tuple[Side, Side]:
+def following(gateways: tuple[Side, Side]) -> tuple[Side, Side]:
     """An active database and one that follows it."""
-    a, b = sides
+    a, b = gateways
     a.promote(1)
     b.follow(a)
-    return sides
+    return gateways
 
 
 # Promotion -----------------------------------------------------------------------------------------------------------
 
 
-def draw(side: Side, times: int = 5) -> dict[str, set[int]]:
+def draw_numbers(gateway: Side, times: int = 5) -> dict[str, set[int]]:
     """Insert rows into every numbered table and return the numbers given to them."""
-    with client(side) as connection:
+    with client(gateway) as connection:
 
         def number(name: str) -> int:
-            found = connection.execute(f"INSERT INTO {name} (v) VALUES ('x') RETURNING id".encode()).fetchone()
-            assert found is not None
-            return int(found[0])
+            row = connection.execute(f"INSERT INTO {name} (v) VALUES ('x') RETURNING id".encode()).fetchone()
+            assert row is not None
+            return int(row[0])
 
         return {name: {number(name) for _ in range(times)} for name in ("t", *NUMBERED)}
 
@@ -57,22 +57,22 @@ def assert_disjoint(*drawn: dict[str, set[int]]) -> None:
 
 def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(following: tuple[Side, Side]) -> None:
     a, b = following
-    first = draw(a)
+    first = draw_numbers(a)
     a.tend_active()
     b.wait_for(a)
     b.tend_passive()
     # Drawn, perhaps written, and never seen by the other gateway: such numbers are not given again either.
     b.connection.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    unseen = draw(a)
+    unseen = draw_numbers(a)
     a.server.freeze()
     fork = b.promote(2)
     assert fork.term == 2
     assert fork.lsn != "0/0"
     assert rows(b, "SELECT term, fork_lsn::text FROM hsmx_cluster.node") == [(2, fork.lsn)]
-    assert_disjoint(first, unseen, draw(b))
+    assert_disjoint(first, unseen, draw_numbers(b))
 
 
-def test_the_slots_begin_where_the_term_began_although_the_promotion_did_not_wait_for_the_disk(
+def test_fork_slots_start_at_the_term_although_promotion_did_not_flush(
     following: tuple[Side, Side],
 ) -> None:
     """What came before from the other gateway would count as changed on both, and need a person."""
@@ -87,7 +87,7 @@ def test_the_slots_begin_where_the_term_began_although_the_promotion_did_not_wai
     assert not b.connection.execute(behind.encode(), (fork.own_lsn,)).fetchall()
 
 
-def test_the_writes_of_a_term_that_was_never_settled_reach_the_peer(following: tuple[Side, Side]) -> None:
+def test_writes_of_an_incomplete_promotion_reach_the_peer(following: tuple[Side, Side]) -> None:
     a, b = following
     a.connection.execute("INSERT INTO t (v) VALUES ('first term')")
     b.wait_for(a)
@@ -102,17 +102,17 @@ def test_the_writes_of_a_term_that_was_never_settled_reach_the_peer(following: t
     assert rows(a, "SELECT v FROM t ORDER BY id") == [("first term",), ("short term",)]
 
 
-def test_an_intact_check_at_commit_is_left_alone(following: tuple[Side, Side]) -> None:
+def test_intact_commit_check_is_not_recreated(following: tuple[Side, Side]) -> None:
     assert not write_fence.restore_commit_check(following[0].connection)
 
 
-def test_numbers_that_came_before_any_were_told_are_not_used_twice(following: tuple[Side, Side]) -> None:
+def test_sequence_numbers_drawn_before_any_report_are_not_reused(following: tuple[Side, Side]) -> None:
     a, b = following
-    first = draw(a)
+    first = draw_numbers(a)
     b.wait_for(a)
     a.server.freeze()
     b.promote(2)
-    assert_disjoint(first, draw(b))
+    assert_disjoint(first, draw_numbers(b))
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_numbers_that_came_before_any_were_told_are_not_used_twice(following: tu
 )
 def test_an_open_transaction_does_not_hold_up_a_promotion(following: tuple[Side, Side], statement: str) -> None:
     a, b = following
-    first = draw(a)
+    first = draw_numbers(a)
     a.tend_active()
     b.wait_for(a)
     b.tend_passive()
@@ -130,25 +130,25 @@ def test_an_open_transaction_does_not_hold_up_a_promotion(following: tuple[Side,
         b.promote(2)
         assert rows(b, "SELECT hsmx_cluster.writable()") == [(True,)]
         open_one.commit()
-    assert_disjoint(first, draw(b))
+    assert_disjoint(first, draw_numbers(b))
 
 
 def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(following: tuple[Side, Side]) -> None:
     a, b = following
-    first = draw(a)
+    first = draw_numbers(a)
     a.tend_active()
     b.wait_for(a)
     b.tend_passive()
     with client(b, autocommit=False) as holder:
         holder.execute("LOCK TABLE t IN SHARE MODE")
-        unseen = draw(a, times=50)
+        unseen = draw_numbers(a, times=50)
         wait_until(
             lambda: rows(
                 b, "SELECT 1 FROM pg_stat_activity JOIN pg_stat_subscription USING (pid) WHERE wait_event_type = 'Lock'"
             )
         )
         b.promote(2)
-    second = draw(b)
+    second = draw_numbers(b)
     assert_disjoint(first, unseen, second)
     assert {number for (number,) in rows(b, "SELECT id FROM t")} == first["t"] | second["t"]
 
@@ -156,10 +156,10 @@ def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(following: tu
 def test_nothing_that_comes_after_a_promotion_is_applied(following: tuple[Side, Side]) -> None:
     """The promotion does not wait for the end of an apply worker that is idle: it must not begin anything more."""
     a, b = following
-    first = draw(a)
+    first = draw_numbers(a)
     b.wait_for(a)
     b.promote(2)
-    draw(a)
+    draw_numbers(a)
     wait_until(lambda: not rows(b, "SELECT 1 FROM pg_stat_subscription WHERE pid IS NOT NULL"))
     assert {number for (number,) in rows(b, "SELECT id FROM t")} == first["t"]
 
@@ -167,7 +167,7 @@ def test_nothing_that_comes_after_a_promotion_is_applied(following: tuple[Side, 
 def test_a_rejoin_that_is_under_way_ends_with_a_promotion(following: tuple[Side, Side]) -> None:
     """It went on, put the other gateway's rows over what had been written since, and followed again."""
     a, b = following
-    draw(a)
+    draw_numbers(a)
     b.wait_for(a)
     with connect(b.server.dsn, FOLLOWING) as rejoin:
         rejoin.execute("BEGIN; SET LOCAL session_replication_role = replica; UPDATE public.t SET v = 'old'")
@@ -179,7 +179,7 @@ def test_a_rejoin_that_is_under_way_ends_with_a_promotion(following: tuple[Side,
 
 def test_a_promotion_can_be_repeated(following: tuple[Side, Side]) -> None:
     a, b = following
-    draw(a)
+    draw_numbers(a)
     b.wait_for(a)
     fork = b.promote(2)
     assert b.promote(2).lsn == fork.lsn
@@ -196,11 +196,11 @@ def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gate
 ) -> None:
     """The slot for the other gateway began at the second promotion, if that came before the first one was settled."""
     a, b = following
-    draw(a)
+    draw_numbers(a)
     b.wait_for(a)
     b.promote(2)
     began = rows(b, "SELECT own_lsn FROM hsmx_cluster.node")
-    draw(b)
+    draw_numbers(b)
     b.promote(2)
     b.tend_active()
     assert rows(b, "SELECT own_lsn FROM hsmx_cluster.node") == began
@@ -211,9 +211,9 @@ def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gate
     ) == [(True,)]
 
 
-def test_a_promotion_finds_its_statements_planned_and_leaves_them_so(following: tuple[Side, Side]) -> None:
+def test_promotion_uses_and_keeps_its_prepared_statements(following: tuple[Side, Side]) -> None:
     a, b = following
-    draw(a)
+    draw_numbers(a)
     b.wait_for(a)
     for _ in range(2):
         b.tend_passive()
@@ -227,7 +227,7 @@ def test_a_promotion_finds_its_statements_planned_and_leaves_them_so(following: 
 # Demotion ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_demotion_ends_open_transactions_and_nothing_of_them_stays(following: tuple[Side, Side]) -> None:
+def test_demotion_rolls_back_open_transactions(following: tuple[Side, Side]) -> None:
     a, _ = following
     with client(a, autocommit=False) as open_one:
         open_one.execute("INSERT INTO t (v) VALUES ('open')")
@@ -237,12 +237,12 @@ def test_a_demotion_ends_open_transactions_and_nothing_of_them_stays(following: 
     assert rows(a, "SELECT v FROM t") == []
 
 
-def commit_in_background(side: Side, outcome: list[object]) -> threading.Thread:
+def commit_in_background(gateway: Side, outcome: list[object]) -> threading.Thread:
     """Write a shared row; what the client is told goes to ``outcome``."""
 
     def run() -> None:
         try:
-            with client(side) as connection:
+            with client(gateway) as connection:
                 connection.execute("INSERT INTO t (v) VALUES ('waits')")
             outcome.append("acknowledged")
         except psycopg.Error as error:
@@ -288,18 +288,18 @@ def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[Side, S
     a, b = following
     a.be_synchronous()
     assert commit_mode.configured_standby_name(b.connection) == ""
-    draw(a)
-    turn_round(a, b, 2)
+    draw_numbers(a)
+    hand_over(a, b, 2)
     assert commit_mode.configured_standby_name(a.connection) == ""
     b.be_synchronous()
-    draw(b)
+    draw_numbers(b)
     assert commit_mode.configured_standby_name(a.connection) == ""
 
 
 # Together ------------------------------------------------------------------------------------------------------------
 
 
-def turn_round(active: Side, passive: Side, term: int) -> None:
+def hand_over(active: Side, passive: Side, term: int) -> None:
     """Hand over, as an operator asks for it."""
     passive.tend_passive()
     assert promotion.demote(active.connection, 5)
@@ -309,12 +309,12 @@ def turn_round(active: Side, passive: Side, term: int) -> None:
     active.follow(passive)
 
 
-def test_contents_are_equal_after_each_turn_round(following: tuple[Side, Side]) -> None:
+def test_contents_are_equal_after_each_handover(following: tuple[Side, Side]) -> None:
     active, passive = following
     drawn = []
     for term in range(2, 8):
         active.be_synchronous()
-        drawn.append(draw(active, times=2))
+        drawn.append(draw_numbers(active, times=2))
         with client(active) as connection:
             connection.execute("INSERT INTO bulk VALUES (%s, 'x')", (term,))
             connection.execute("INSERT INTO part VALUES (%s, 'x')", (term,))
@@ -324,17 +324,17 @@ def test_contents_are_equal_after_each_turn_round(following: tuple[Side, Side]) 
         passive.wait_for(active)
         wait_until(partial(rows, passive, f"SELECT 1 FROM bulk WHERE id = {term}"))
         assert contents(active) == contents(passive)
-        turn_round(active, passive, term)
+        hand_over(active, passive, term)
         active, passive = passive, active
         assert contents(active) == contents(passive)
     assert_disjoint(*drawn)
 
 
-def test_truncate_leaves_the_other_gateway_its_own_rows(following: tuple[Side, Side]) -> None:
+def test_truncate_keeps_the_peers_local_rows(following: tuple[Side, Side]) -> None:
     a, b = following
-    for side in (a, b):
-        with client(side) as connection:
-            connection.execute("INSERT INTO some_rows VALUES ('own', 1, %s)", (side.node_id,))
+    for gateway in (a, b):
+        with client(gateway) as connection:
+            connection.execute("INSERT INTO some_rows VALUES ('own', 1, %s)", (gateway.node_id,))
     with client(a) as connection:
         connection.execute("INSERT INTO some_rows VALUES ('shared', 1, 'x'); INSERT INTO t (v) VALUES ('x')")
         connection.execute("TRUNCATE t, some_rows")
@@ -351,14 +351,14 @@ def test_mirrored_columns_arrive_swapped_in_both_directions(following: tuple[Sid
         connection.execute("UPDATE mirror SET own = 'new of a'")
     b.wait_for(a)
     assert rows(b, "SELECT own, peer FROM mirror") == [("of b", "new of a")]
-    turn_round(a, b, 2)
+    hand_over(a, b, 2)
     with client(b) as connection:
         connection.execute("UPDATE mirror SET own = 'new of b'")
     a.wait_for(b)
     assert rows(a, "SELECT own, peer FROM mirror") == [("new of a", "new of b")]
 
 
-def test_what_is_local_stays(following: tuple[Side, Side]) -> None:
+def test_local_data_is_not_replicated(following: tuple[Side, Side]) -> None:
     a, b = following
     with client(a) as connection:
         connection.execute("INSERT INTO some_columns VALUES (1, 'name', 7); INSERT INTO local (v) VALUES ('x')")

@@ -32,7 +32,7 @@ def app_on(engine: Engine, directory: Path) -> Any:
     return app.test_client()
 
 
-def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
+def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None:
     engine = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     client = app_on(engine, tmp_path)
     with pair.b.connect() as agent:

@@ -33,15 +33,15 @@ G1, G2, G3 = (str(uuid.UUID(int=number)) for number in (1, 2, 3))
 
 
 @pytest.fixture
-def two(pair: Pair) -> Iterator[TwoGateways]:
+def gateways(pair: Pair) -> Iterator[TwoGateways]:
     """Both have some rows, and each some of its own; ``a`` is active."""
-    two = TwoGateways(pair)
-    yield filled(two)
-    two.close()
+    gateways = TwoGateways(pair)
+    yield filled(gateways)
+    gateways.close()
 
 
-def filled(two: TwoGateways) -> TwoGateways:
-    two.a.execute(f"""
+def filled(gateways: TwoGateways) -> TwoGateways:
+    gateways.a.execute(f"""
         INSERT INTO voucher SELECT n, 'code' || n, n, false, repeat('p', 5000) FROM generate_series(1, 50) n;
         INSERT INTO guest (id, name) VALUES ('{G1}', 'Ann'), ('{G2}', 'Bob');
         INSERT INTO room VALUES ('north', 1, '{G1}'), ('north', 2, '{G2}'), ('south', 1, NULL);
@@ -50,38 +50,38 @@ def filled(two: TwoGateways) -> TwoGateways:
         INSERT INTO link VALUES ('sync', '10.0.0.1', '10.0.0.2');
         INSERT INTO log SELECT n, 'line' FROM generate_series(1, 20) n;
         INSERT INTO licence VALUES (1, 'of a')""")
-    two.settle(two.a, two.b)
-    two.b.execute("INSERT INTO setting VALUES ('own', 'language', 'fr'); INSERT INTO licence VALUES (1, 'of b')")
-    for gateway in (two.a, two.b):
+    gateways.settle(gateways.a, gateways.b)
+    gateways.b.execute("INSERT INTO setting VALUES ('own', 'language', 'fr'); INSERT INTO licence VALUES (1, 'of b')")
+    for gateway in (gateways.a, gateways.b):
         gateway.execute("UPDATE guest SET local_note = %s || ' ' || name", gateway.name)
-    two.settle(two.a, two.b)
-    return two
+    gateways.settle(gateways.a, gateways.b)
+    return gateways
 
 
-def part(two: TwoGateways, lost: str = "", written: str = "") -> Fork:
+def part(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
     """Gateway ``a`` writes what ``b`` never gets and ends; ``b`` takes over and is written to."""
     for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
-        two.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
-    wait_for(lambda: not two.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+        gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
+    wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
     for statement in filter(None, lost.split(";\n")):
-        two.a.execute(statement)
-    fork = two.promote(two.b, two.a)
+        gateways.a.execute(statement)
+    fork = gateways.promote(gateways.b, gateways.a)
     for statement in filter(None, written.split(";\n")):
-        two.b.execute(statement)
-    two.a.restart()
+        gateways.b.execute(statement)
+    gateways.a.restart()
     return fork
 
 
-def together(two: TwoGateways) -> None:
+def together(gateways: TwoGateways) -> None:
     """Both have the same shared rows, and go on having them."""
-    two.settle(two.b, two.a)
-    assert two.verify(two.b, two.a).equal, two.verify(two.b, two.a)
-    two.b.execute(
+    gateways.settle(gateways.b, gateways.a)
+    assert gateways.verify(gateways.b, gateways.a).equal, gateways.verify(gateways.b, gateways.a)
+    gateways.b.execute(
         f"INSERT INTO guest VALUES ('{uuid.uuid4()}', 'later'); UPDATE voucher SET minutes = minutes + 1;"
         f"INSERT INTO log SELECT max(id) + 1, 'later' FROM log"
     )
-    two.settle(two.b, two.a)
-    assert two.verify(two.b, two.a).equal
+    gateways.settle(gateways.b, gateways.a)
+    assert gateways.verify(gateways.b, gateways.a).equal
 
 
 def local_rows(gateway: Gateway) -> list[Any]:
@@ -91,39 +91,39 @@ def local_rows(gateway: Gateway) -> list[Any]:
     ]
 
 
-def words(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, tuple[str | None, ...]]]:
+def summarise_changes(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, tuple[str | None, ...]]]:
     return [(row.table_name, row.operation, tuple((row.key or {}).values())) for row in rows]
 
 
-def test_without_divergence_the_stream_goes_on(two: TwoGateways) -> None:
-    fork = part(two, written="INSERT INTO voucher VALUES (100, 'new', 1)")
-    rejoined = two.rejoin(two.a, two.b, fork)
+def test_stream_resumes_without_divergence(gateways: TwoGateways) -> None:
+    fork = part(gateways, written="INSERT INTO voucher VALUES (100, 'new', 1)")
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
-    assert (rejoined.kept, rejoined.replaced, two.a.quarantine()) == (0, 0, ())
-    together(two)
-    assert fetch_one(two.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    assert (rejoined.kept, rejoined.replaced, gateways.a.quarantine()) == (0, 0, ())
+    together(gateways)
+    assert fetch_one(gateways.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
-def test_a_stream_that_goes_on_reaches_the_other_gateway_as_it_is_now(two: TwoGateways) -> None:
+def test_resumed_stream_uses_the_peers_current_connection_string(gateways: TwoGateways) -> None:
     """Its password or certificate may be another than when the subscription was made."""
-    fork = two.promote(two.a, two.b)
-    subscriptions.disable(two.b.connection)
-    for name in subscriptions.subscriptions(two.scope):
-        two.b.execute(f"ALTER SUBSCRIPTION {name} CONNECTION 'host=127.0.0.2 port=1 user=x password=x'")
-    two.a.execute("INSERT INTO voucher VALUES (100, 'new', 1)")
-    two.rejoin(two.b, two.a, fork)
-    two.settle(two.a, two.b)
-    assert fetch_one(two.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    fork = gateways.promote(gateways.a, gateways.b)
+    subscriptions.disable(gateways.b.connection)
+    for name in subscriptions.subscriptions(gateways.scope):
+        gateways.b.execute(f"ALTER SUBSCRIPTION {name} CONNECTION 'host=127.0.0.2 port=1 user=x password=x'")
+    gateways.a.execute("INSERT INTO voucher VALUES (100, 'new', 1)")
+    gateways.rejoin(gateways.b, gateways.a, fork)
+    gateways.settle(gateways.a, gateways.b)
+    assert fetch_one(gateways.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
-def test_a_subscription_that_was_dropped_by_half_keeps_nobody_from_joining_again(two: TwoGateways) -> None:
-    fork = part(two, lost="INSERT INTO voucher VALUES (101, 'lost', 5)")
-    two.a.execute(
+def test_half_dropped_subscription_does_not_block_a_rejoin(gateways: TwoGateways) -> None:
+    fork = part(gateways, lost="INSERT INTO voucher VALUES (101, 'lost', 5)")
+    gateways.a.execute(
         "CREATE SUBSCRIPTION hsmx_cluster CONNECTION '' PUBLICATION hsmx_cluster "
         "WITH (connect = false, slot_name = NONE)"
     )
-    assert two.rejoin(two.a, two.b, fork).kept == 1
-    together(two)
+    assert gateways.rejoin(gateways.a, gateways.b, fork).kept == 1
+    together(gateways)
 
 
 LOST = f"""INSERT INTO voucher VALUES (101, 'lost', 5);
@@ -151,12 +151,12 @@ UPDATE link SET peer_ip = '10.0.0.7';
 INSERT INTO setting VALUES ('shared', 'new', 'x'), ('own', 'mine', 'y')"""
 
 
-def test_divergence_is_kept_and_replaced(two: TwoGateways) -> None:
-    fork = part(two, LOST, WRITTEN)
-    before = local_rows(two.a), local_rows(two.b)
-    rejoined = two.rejoin(two.a, two.b, fork)
+def test_divergence_is_kept_and_replaced(gateways: TwoGateways) -> None:
+    fork = part(gateways, LOST, WRITTEN)
+    before = local_rows(gateways.a), local_rows(gateways.b)
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "replace", "hsmx_cluster_bulk": "replace"}
-    assert words(two.a.quarantine()) == [
+    assert summarise_changes(gateways.a.quarantine()) == [
         ("voucher", "insert", ("101",)),
         ("voucher", "update", ("1",)),
         ("voucher", "delete", ("3",)),
@@ -171,19 +171,19 @@ def test_divergence_is_kept_and_replaced(two: TwoGateways) -> None:
         ("link", "update", ("sync",)),
         ("log", "insert", ("500",)),
     ]
-    assert two.a.execute("SELECT * FROM hsmx_cluster.dirty_key") == []
-    together(two)
-    assert (local_rows(two.a), local_rows(two.b)) == before
-    assert two.a.execute("SELECT local_note FROM guest WHERE name IN ('Ann', 'Bob') ORDER BY name") == [
+    assert gateways.a.execute("SELECT * FROM hsmx_cluster.dirty_key") == []
+    together(gateways)
+    assert (local_rows(gateways.a), local_rows(gateways.b)) == before
+    assert gateways.a.execute("SELECT local_note FROM guest WHERE name IN ('Ann', 'Bob') ORDER BY name") == [
         ("a Ann",),
         ("a Bob",),
     ]
-    assert two.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
+    assert gateways.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
     # Nothing of it counts as written here.
     kept = quarantine_store.keep(
-        two.a.connection,
-        quarantine_store.Source(two.a.id, fork.term),
-        [quarantine_store.Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)],
+        gateways.a.connection,
+        quarantine_store.Source(gateways.a.id, fork.term),
+        [quarantine_store.Slot(slot_of(SUBSCRIPTION, gateways.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)],
     )
     assert kept.rows == 0
 
@@ -198,11 +198,11 @@ def test_divergence_is_kept_and_replaced(two: TwoGateways) -> None:
         ("INSERT INTO guest VALUES (gen_random_uuid(), 'a')", "TRUNCATE guest CASCADE"),
     ],
 )
-def test_truncate_replaces_the_whole_table(two: TwoGateways, lost: str, written: str) -> None:
-    fork = part(two, lost, written)
-    two.rejoin(two.a, two.b, fork)
-    assert two.a.quarantine()
-    together(two)
+def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, written: str) -> None:
+    fork = part(gateways, lost, written)
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    assert gateways.a.quarantine()
+    together(gateways)
 
 
 CRASHES: list[tuple[object, str]] = [
@@ -220,28 +220,28 @@ CRASHES: list[tuple[object, str]] = [
 
 @pytest.mark.parametrize("place", range(len(CRASHES)), ids=[name for _, name in CRASHES])
 def test_a_power_cut_at_any_step_changes_nothing_in_the_outcome(
-    two: TwoGateways,
+    gateways: TwoGateways,
     place: int,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     owner, name = CRASHES[place]
-    fork = part(two, LOST, WRITTEN)
+    fork = part(gateways, LOST, WRITTEN)
     original: Callable[..., Any] = getattr(owner, name)
 
     def then_crash(*arguments: Any) -> None:
         original(*arguments)
-        two.a.server.kill()
+        gateways.a.server.kill()
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
         patch.setattr(owner, name, then_crash)
         with pytest.raises((KeyboardInterrupt, psycopg.Error, DatabaseFailure)):
-            two.rejoin(two.a, two.b, fork)
-    two.a.restart()
-    two.rejoin(two.a, two.b, fork)
-    assert len(two.a.quarantine()) == 13
-    together(two)
-    assert two.a.execute("SELECT local_note FROM guest WHERE name = 'Ann'") == [("a Ann",)]
+            gateways.rejoin(gateways.a, gateways.b, fork)
+    gateways.a.restart()
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    assert len(gateways.a.quarantine()) == 13
+    together(gateways)
+    assert gateways.a.execute("SELECT local_note FROM guest WHERE name = 'Ann'") == [("a Ann",)]
 
 
 def power_fails(*_: object) -> None:
@@ -249,109 +249,109 @@ def power_fails(*_: object) -> None:
 
 
 @pytest.mark.parametrize("place", ["_subscribe", "_resync_stream"])
-def test_a_gateway_that_was_promoted_amid_its_rejoin_is_compared_with(
-    two: TwoGateways, place: str, monkeypatch: pytest.MonkeyPatch
+def test_promotion_during_a_rejoin_forces_a_comparison(
+    gateways: TwoGateways, place: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What it alone had written was still in its tables, and the other one never got it."""
-    fork = part(two, LOST, f"{WRITTEN};\nDELETE FROM voucher WHERE id = 9")
+    fork = part(gateways, LOST, f"{WRITTEN};\nDELETE FROM voucher WHERE id = 9")
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin_module._Rejoin, place, power_fails)
-        two.rejoin(two.a, two.b, fork)
-    fork = two.promote(two.a, two.b)
-    rejoined = two.rejoin(two.b, two.a, fork)
+        gateways.rejoin(gateways.a, gateways.b, fork)
+    fork = gateways.promote(gateways.a, gateways.b)
+    rejoined = gateways.rejoin(gateways.b, gateways.a, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "took over before its own resync" in rejoined.reasons[0]
-    assert ("voucher", "delete", ("9",)) in words(two.b.quarantine())
-    assert not any(row.note == FOUND_BY_COMPARISON for row in two.b.quarantine())
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal
-    assert two.rejoin(two.b, two.a, fork).reasons == (), "once is enough"
+    assert ("voucher", "delete", ("9",)) in summarise_changes(gateways.b.quarantine())
+    assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.b.quarantine())
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert gateways.rejoin(gateways.b, gateways.a, fork).reasons == (), "once is enough"
 
 
-def test_a_large_backlog_is_replaced_in_bulk(two: TwoGateways) -> None:
+def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
     fork = part(
-        two,
+        gateways,
         written="INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n;\n"
         "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900",
     )
-    rejoined = two.rejoin(two.a, two.b, fork, most_applied=100_000)
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=100_000)
     assert rejoined.ways["hsmx_cluster"] == "replace"
     assert not rejoined.kept
     assert rejoined.replaced == 1901
-    together(two)
+    together(gateways)
 
 
-def test_rows_that_are_new_here_come_together_with_rows_that_give_up_their_values(two: TwoGateways) -> None:
+def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGateways) -> None:
     fork = part(
-        two,
+        gateways,
         written="UPDATE voucher SET code = 'free' || id WHERE id < 11;\n"
         "INSERT INTO voucher SELECT n + 1000, 'code' || n FROM generate_series(1, 10) n;\n"
         "INSERT INTO guest SELECT gen_random_uuid(), 'New ' || n FROM generate_series(1, 30) n;\n"
         "UPDATE guest SET name = 'Anna' WHERE name = 'Ann';\n"
         "INSERT INTO setting VALUES ('shared', 'language', 'en'), ('own', 'tone', 'loud')",
     )
-    rejoined = two.rejoin(two.a, two.b, fork, most_applied=-1)
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
     assert rejoined.replaced == 10 + 10 + 30 + 1 + 1
-    together(two)
-    assert two.a.execute("SELECT local_note, count(*) FROM guest GROUP BY 1 ORDER BY 2") == [
+    together(gateways)
+    assert gateways.a.execute("SELECT local_note, count(*) FROM guest GROUP BY 1 ORDER BY 2") == [
         ("a Ann", 1),
         ("a Bob", 1),
         ("none", 30 + 1),
     ]
-    assert two.a.execute("SELECT name, value FROM setting WHERE scope = 'own'") == [("language", "de")]
+    assert gateways.a.execute("SELECT name, value FROM setting WHERE scope = 'own'") == [("language", "de")]
 
 
 def test_values_that_are_unique_once_computed_move_from_row_to_row(pair: Pair) -> None:
-    two = TwoGateways(
+    gateways = TwoGateways(
         pair,
         "CREATE TABLE person (id int PRIMARY KEY, mail text, "
         "plain_mail text GENERATED ALWAYS AS (lower(mail)) STORED UNIQUE)",
         Scope((TableScope("public", "person", "shared"),)),
     )
-    two.a.execute("INSERT INTO person VALUES (1, 'Ann'), (2, 'Bob'), (3, 'Cyn')")
-    two.settle(two.a, two.b)
-    fork = two.promote(two.b, two.a)
-    two.a.execute("UPDATE person SET mail = 'lost' WHERE id = 3")
-    two.b.execute(
+    gateways.a.execute("INSERT INTO person VALUES (1, 'Ann'), (2, 'Bob'), (3, 'Cyn')")
+    gateways.settle(gateways.a, gateways.b)
+    fork = gateways.promote(gateways.b, gateways.a)
+    gateways.a.execute("UPDATE person SET mail = 'lost' WHERE id = 3")
+    gateways.b.execute(
         "UPDATE person SET mail = NULL WHERE id = 1; UPDATE person SET mail = 'Ann' WHERE id = 2;"
         "UPDATE person SET mail = 'Bob' WHERE id = 1"
     )
-    two.rejoin(two.a, two.b, fork)
-    assert two.a.execute("SELECT * FROM person ORDER BY id") == [
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    assert gateways.a.execute("SELECT * FROM person ORDER BY id") == [
         (1, "Bob", "bob"),
         (2, "Ann", "ann"),
         (3, "Cyn", "cyn"),
     ]
-    two.close()
+    gateways.close()
 
 
-def test_an_open_transaction_delays_only_what_must_wait(two: TwoGateways) -> None:
-    fork = part(two, written="INSERT INTO log SELECT n, 'x' FROM generate_series(1000, 9000) n")
-    with two.b.server.connect() as other, other.transaction():
+def test_an_open_transaction_delays_only_what_must_wait(gateways: TwoGateways) -> None:
+    fork = part(gateways, written="INSERT INTO log SELECT n, 'x' FROM generate_series(1000, 9000) n")
+    with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
-        rejoined = two.rejoin(two.a, two.b, fork, most_applied=1000)
+        rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=1000)
     assert rejoined.ways["hsmx_cluster"] == "resume"
-    together(two)
+    together(gateways)
 
 
-def test_an_open_transaction_for_too_long_is_said(two: TwoGateways) -> None:
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    with two.b.server.connect() as other, other.transaction():
+def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways) -> None:
+    fork = part(gateways, "INSERT INTO voucher VALUES (101, 'lost')")
+    with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         with pytest.raises(DatabaseFailure, match="open for too long"):
-            two.rejoin(two.a, two.b, fork, timeout_s=0)
-    two.rejoin(two.a, two.b, fork)
-    assert words(two.a.quarantine()) == [("voucher", "insert", ("101",))]
-    together(two)
+            gateways.rejoin(gateways.a, gateways.b, fork, timeout_s=0)
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    assert summarise_changes(gateways.a.quarantine()) == [("voucher", "insert", ("101",))]
+    together(gateways)
 
 
-def test_a_lost_slot_here_means_comparing_and_keeping_the_difference(two: TwoGateways) -> None:
-    fork = part(two, LOST, WRITTEN)
-    two.a.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, two.b.id))
-    rejoined = two.rejoin(two.a, two.b, fork)
+def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways: TwoGateways) -> None:
+    fork = part(gateways, LOST, WRITTEN)
+    gateways.a.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.b.id))
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "compare", "hsmx_cluster_bulk": "replace"}
     assert "lost" in rejoined.reasons[0]
-    found = [row for row in two.a.quarantine() if row.note == FOUND_BY_COMPARISON]
+    quarantined = [row for row in gateways.a.quarantine() if row.note == FOUND_BY_COMPARISON]
     assert {
         ("voucher", "insert", ("101",)),
         ("voucher", "update", ("1",)),
@@ -359,145 +359,151 @@ def test_a_lost_slot_here_means_comparing_and_keeping_the_difference(two: TwoGat
         ("guest", "insert", (G3,)),
         ("link", "update", ("sync",)),
         ("setting", "update", ("ssid", "shared")),
-    } <= set(words(tuple(found)))
-    link = next(row for row in found if row.table_name == "link")
+    } <= set(summarise_changes(tuple(quarantined)))
+    link = next(row for row in quarantined if row.table_name == "link")
     assert link.new_row == {"name": "sync", "own_ip": "10.0.0.9", "peer_ip": "10.0.0.2"}
     assert link.old_row is None, "the active gateway has changed it too, so applying it is a conflict"
-    together(two)
-    assert local_rows(two.a)[1] == [(1, "of a, new")]
+    together(gateways)
+    assert local_rows(gateways.a)[1] == [(1, "of a, new")]
 
 
-def test_a_lost_slot_there_means_comparing_but_quarantine_stays_exact(two: TwoGateways) -> None:
-    fork = part(two, LOST, WRITTEN)
-    two.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, two.a.id))
-    rejoined = two.rejoin(two.a, two.b, fork)
+def test_lost_peer_slot_forces_a_comparison_with_an_exact_quarantine(gateways: TwoGateways) -> None:
+    fork = part(gateways, LOST, WRITTEN)
+    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.a.id))
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways["hsmx_cluster"] == "compare"
-    assert len(two.a.quarantine()) == 13
-    assert not any(row.note == FOUND_BY_COMPARISON for row in two.a.quarantine())
-    together(two)
+    assert len(gateways.a.quarantine()) == 13
+    assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
+    together(gateways)
 
 
 @pytest.mark.parametrize("promoted", [False, True])
-def test_a_lost_slot_there_is_not_forgotten_when_the_comparison_is_interrupted(
-    two: TwoGateways, promoted: bool, monkeypatch: pytest.MonkeyPatch
+def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
+    gateways: TwoGateways, promoted: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The slot was there again, and this gateway went on from it without what had been written before."""
-    fork = part(two, LOST, WRITTEN)
-    two.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, two.a.id))
+    fork = part(gateways, LOST, WRITTEN)
+    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.a.id))
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(Replacement, "apply", power_fails)
-        two.rejoin(two.a, two.b, fork)
+        gateways.rejoin(gateways.a, gateways.b, fork)
     if promoted:
-        rejoined = two.rejoin(two.b, two.a, two.promote(two.a, two.b))
-        two.settle(two.a, two.b)
-        assert two.verify(two.a, two.b).equal
-        assert ("voucher", "insert", ("102",)) in words(two.b.quarantine()), "no slot tells of it any more"
+        rejoined = gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
+        gateways.settle(gateways.a, gateways.b)
+        assert gateways.verify(gateways.a, gateways.b).equal
+        assert ("voucher", "insert", ("102",)) in summarise_changes(gateways.b.quarantine()), (
+            "no slot tells of it any more"
+        )
     else:
-        rejoined = two.rejoin(two.a, two.b, fork)
-        together(two)
-        assert len(two.a.quarantine()) == 13
-        assert not any(row.note == FOUND_BY_COMPARISON for row in two.a.quarantine())
+        rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
+        together(gateways)
+        assert len(gateways.a.quarantine()) == 13
+        assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
     assert rejoined.ways["hsmx_cluster"] == "compare"
 
 
-def test_a_gateway_that_went_back_in_time_is_compared(two: TwoGateways) -> None:
-    two.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES (%s, 1, gen_random_uuid())", two.a.id)
-    two.settle(two.a, two.b)
-    fork = part(two)
+def test_a_gateway_that_went_back_in_time_is_compared(gateways: TwoGateways) -> None:
+    gateways.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES (%s, 1, gen_random_uuid())", gateways.a.id)
+    gateways.settle(gateways.a, gateways.b)
+    fork = part(gateways)
     # As a reverted disk leaves it: a row that was acknowledged is missing, and the start is another one.
-    two.a.execute("DELETE FROM voucher WHERE id = 7")
-    two.a.execute("UPDATE hsmx_cluster.incarnation SET incarnation = gen_random_uuid()")
-    two.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
-    assert "start number 1" in detect_older_publisher(two.a.connection, two.a.id, fork.lsn, two.b.connection)
-    rejoined = two.rejoin(two.a, two.b, fork)
+    gateways.a.execute("DELETE FROM voucher WHERE id = 7")
+    gateways.a.execute("UPDATE hsmx_cluster.incarnation SET incarnation = gen_random_uuid()")
+    gateways.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
+    assert "start number 1" in detect_older_publisher(
+        gateways.a.connection, gateways.a.id, fork.lsn, gateways.b.connection
+    )
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "went back in time" in rejoined.reasons[0]
-    together(two)
-    assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
-    assert detect_older_publisher(two.b.connection, two.b.id, "0/0", two.a.connection) == ""
-    assert "ends at" in detect_older_publisher(two.b.connection, two.b.id, "FFFFFFFF/0", two.a.connection)
+    together(gateways)
+    assert fetch_one(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
+    assert detect_older_publisher(gateways.b.connection, gateways.b.id, "0/0", gateways.a.connection) == ""
+    assert "ends at" in detect_older_publisher(
+        gateways.b.connection, gateways.b.id, "FFFFFFFF/0", gateways.a.connection
+    )
 
 
-def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(two: TwoGateways) -> None:
+def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways: TwoGateways) -> None:
     """The first stream was enabled, the second one never was."""
-    fork = part(two, written="INSERT INTO log VALUES (100, 'new')")
-    two.rejoin(two.a, two.b, fork)
+    fork = part(gateways, written="INSERT INTO log VALUES (100, 'new')")
+    gateways.rejoin(gateways.a, gateways.b, fork)
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(two.a.server.dsn, two.a.id, None, SCOPE)
+    replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, None, SCOPE)
     assert replicator.get_report()["follows"]
-    two.a.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
+    gateways.a.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
     assert not replicator.get_report()["follows"]
     replicator.close()
-    two.rejoin(two.a, two.b, fork)
-    together(two)
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    together(gateways)
 
 
-def test_a_stream_that_is_new_is_compared(two: TwoGateways) -> None:
+def test_a_stream_that_is_new_is_compared(gateways: TwoGateways) -> None:
     """The first bulk table was declared by an upgrade: its stream was never made, or the other one's place was lost."""
-    two.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
-    two.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk SET (slot_name = NONE)")
-    two.b.execute("DROP SUBSCRIPTION hsmx_cluster_bulk")
-    two.a.execute("INSERT INTO log VALUES (100, 'new'); INSERT INTO voucher VALUES (100, 'new')")
-    fork = two.promote(two.a, two.b)
-    two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    assert set(two.rejoin(two.b, two.a, fork).ways.values()) == {"compare"}
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal
-    assert two.b.quarantine() == ()
+    gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
+    gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk SET (slot_name = NONE)")
+    gateways.b.execute("DROP SUBSCRIPTION hsmx_cluster_bulk")
+    gateways.a.execute("INSERT INTO log VALUES (100, 'new'); INSERT INTO voucher VALUES (100, 'new')")
+    fork = gateways.promote(gateways.a, gateways.b)
+    gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
+    assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert gateways.b.quarantine() == ()
 
 
-def test_and_back_again(two: TwoGateways) -> None:
+def test_rejoin_works_in_both_directions(gateways: TwoGateways) -> None:
     """Each becomes active in turn, and loses something."""
-    new = two.b
-    old = two.a
+    new = gateways.b
+    old = gateways.a
     for number in range(4):
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
             new.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
         old.execute("INSERT INTO voucher VALUES (%s, %s)", 1000 + number, f"lost {number}")
-        fork = two.promote(new, old)
+        fork = gateways.promote(new, old)
         new.execute("UPDATE voucher SET minutes = %s WHERE id = 1", number)
         old.restart()
-        rejoined = two.rejoin(old, new, fork)
+        rejoined = gateways.rejoin(old, new, fork)
         assert rejoined.kept == 1
-        two.settle(new, old)
-        assert two.verify(new, old).equal
+        gateways.settle(new, old)
+        assert gateways.verify(new, old).equal
         new, old = old, new
-    assert [row.key for row in two.a.quarantine()] == [{"id": "1000"}, {"id": "1002"}]
-    assert [row.key for row in two.b.quarantine()] == [{"id": "1001"}, {"id": "1003"}]
+    assert [row.key for row in gateways.a.quarantine()] == [{"id": "1000"}, {"id": "1002"}]
+    assert [row.key for row in gateways.b.quarantine()] == [{"id": "1001"}, {"id": "1003"}]
 
 
-def test_random_writes_on_both_sides(two: TwoGateways) -> None:
+def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
     """Quarantine holds exactly what the old gateway had and the new one lacked; all else is equal afterwards."""
     chance = random.Random(8)
     begun = time.monotonic()
     for _ in range(4):
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
-            two.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
-        expected = sum(random_write(two.a, chance) for _ in range(120))
-        fork = two.promote(two.b, two.a)
+            gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
+        expected = sum(random_write(gateways.a, chance) for _ in range(120))
+        fork = gateways.promote(gateways.b, gateways.a)
         for _ in range(120):
-            random_write(two.b, chance)
-        untouched = local_rows(two.a), local_rows(two.b)
-        notes = dict(two.a.execute("SELECT id, local_note FROM guest"))
-        two.a.restart()
-        before = fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
-        rejoined = two.rejoin(two.a, two.b, fork, most_applied=chance.choice((0, 1 << 30)))
-        after = fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+            random_write(gateways.b, chance)
+        untouched = local_rows(gateways.a), local_rows(gateways.b)
+        notes = dict(gateways.a.execute("SELECT id, local_note FROM guest"))
+        gateways.a.restart()
+        before = fetch_one(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+        rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=chance.choice((0, 1 << 30)))
+        after = fetch_one(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         assert rejoined.kept == after - before == expected
         for _ in range(20):
-            random_write(two.b, chance)
-        two.settle(two.b, two.a)
-        result = two.verify(two.b, two.a)
+            random_write(gateways.b, chance)
+        gateways.settle(gateways.b, gateways.a)
+        result = gateways.verify(gateways.b, gateways.a)
         assert result.equal, result
-        assert (local_rows(two.a), local_rows(two.b)) == untouched
-        kept = dict(two.a.execute("SELECT id, local_note FROM guest"))
+        assert (local_rows(gateways.a), local_rows(gateways.b)) == untouched
+        kept = dict(gateways.a.execute("SELECT id, local_note FROM guest"))
         assert all(kept[guest] in (note, "none") for guest, note in notes.items() if guest in kept)
         # The other one's turn: a takes over in good order, and b follows it.
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
-            two.a.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
-        fork = two.promote(two.a, two.b)
-        assert two.rejoin(two.b, two.a, fork).kept == 0
-        two.settle(two.a, two.b)
+            gateways.a.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
+        fork = gateways.promote(gateways.a, gateways.b)
+        assert gateways.rejoin(gateways.b, gateways.a, fork).kept == 0
+        gateways.settle(gateways.a, gateways.b)
         if time.monotonic() - begun > 40:
             break
 
@@ -540,13 +546,13 @@ def random_write(gateway: Gateway, chance: random.Random) -> int:
         return 0
 
 
-def test_a_worker_that_postgresql_has_started_by_itself_makes_room_for_a_replacement(two: TwoGateways) -> None:
+def test_restarted_apply_worker_is_stopped_before_a_replacement(gateways: TwoGateways) -> None:
     """A passive gateway that comes back finds its subscription enabled: the worker held the position, and it failed."""
-    fork = part(two)
-    two.rejoin(two.a, two.b, fork)
-    two.settle(two.b, two.a)
-    two.b.execute("INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n")
-    rejoined = two.rejoin(two.a, two.b, fork, most_applied=-1)
+    fork = part(gateways)
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    gateways.settle(gateways.b, gateways.a)
+    gateways.b.execute("INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n")
+    rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
     assert set(rejoined.ways.values()) == {"replace"}
     assert not rejoined.kept
-    together(two)
+    together(gateways)

@@ -65,9 +65,7 @@ SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
 
 
 @pytest.mark.parametrize("version", releases())
-def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
-    version: str, pair: Pair, tmp_path: Path
-) -> None:
+def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair, tmp_path: Path) -> None:
     released = take_out(releases()[version], tmp_path / "released")
 
     def prepare() -> None:
@@ -79,18 +77,18 @@ def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
         connection.execute(TABLES)
         prepare()
         connection.execute(STORED)
-        side = Side(pair.a, *NODE_IDS, SCOPE, tables="")
+        gateway = Side(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream(connection, Filter(state="", after=0, limit=10), longest=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
-        assert [(one.table, one.copy) for one in archived_copies.sets(connection)[0].listed] == [
+        assert [(copied.table, copied.copy) for copied in archived_copies.sets(connection)[0].listed] == [
             ("public.voucher",) * 2
         ]
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO voucher VALUES (2)")
-        side.promote(4)
+        gateway.promote(4)
         connection.execute("INSERT INTO voucher VALUES (2)")
         prepare()
         connection.execute("INSERT INTO voucher VALUES (3)")
-        side.close()
+        gateway.close()

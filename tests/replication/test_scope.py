@@ -82,68 +82,68 @@ def replicating(pair: Pair) -> Iterator[tuple[psycopg.Connection[Any], psycopg.C
         b.execute(
             sql.SQL("CREATE SUBSCRIPTION s CONNECTION {} PUBLICATION whole, rows").format(sql.Literal(pair.a.dsn))
         )
-        until(b, "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel", (True,))
+        wait_for_row(b, "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel", (True,))
         yield a, b
 
 
-def until(connection: psycopg.Connection[Any], query: str, row: tuple[Any, ...]) -> None:
+def wait_for_row(connection: psycopg.Connection[Any], query: str, row: tuple[Any, ...]) -> None:
     """Wait until a query gives this row."""
     end = time.monotonic() + TIMEOUT_S
-    while (found := connection.execute(query).fetchone()) != row:
+    while (result := connection.execute(query).fetchone()) != row:
         if time.monotonic() > end:
-            pytest.fail(f"{query}: {found} instead of {row}")
+            pytest.fail(f"{query}: {result} instead of {row}")
         time.sleep(0.05)
 
 
-def one(connection: psycopg.Connection[Any], query: str) -> Any:
-    found = connection.execute(query).fetchone()
-    assert found is not None
-    return found[0] if len(found) == 1 else found
+def fetch_value(connection: psycopg.Connection[Any], query: str) -> Any:
+    result = connection.execute(query).fetchone()
+    assert result is not None
+    return result[0] if len(result) == 1 else result
 
 
 def test_mirrored_columns_are_swapped_in_the_first_copy_and_afterwards(pair: Pair) -> None:
     with replicating(pair) as (a, b):
-        own = one(a, "SELECT own FROM port_address")
-        assert one(b, "SELECT own, other FROM port_address") == (None, own)
+        own = fetch_value(a, "SELECT own FROM port_address")
+        assert fetch_value(b, "SELECT own, other FROM port_address") == (None, own)
         a.execute("INSERT INTO port_address VALUES ('lan0', 'a1', 'b1', '')")
-        until(b, "SELECT own, other FROM port_address WHERE port = 'lan0'", ("b1", "a1"))
+        wait_for_row(b, "SELECT own, other FROM port_address WHERE port = 'lan0'", ("b1", "a1"))
         a.execute("UPDATE port_address SET note = 'only this one' WHERE port = 'lan0'")
         a.execute("UPDATE port_address SET other = 'b2' WHERE port = 'lan0'")
-        until(b, "SELECT own, other, note FROM port_address WHERE port = 'lan0'", ("b2", "a1", "only this one"))
+        wait_for_row(b, "SELECT own, other, note FROM port_address WHERE port = 'lan0'", ("b2", "a1", "only this one"))
 
 
 def test_the_hosts_own_writes_are_not_swapped_and_rows_of_the_peer_are(pair: Pair) -> None:
     prepare(pair.b, "Gateway B")
     with pair.b.connect() as b:
         b.execute("INSERT INTO port_address VALUES ('lan0', 'mine', 'yours', '')")
-        assert one(b, "SELECT own FROM port_address WHERE port = 'lan0'") == "mine"
+        assert fetch_value(b, "SELECT own FROM port_address WHERE port = 'lan0'") == "mine"
         b.execute("SET session_replication_role = replica")
         b.execute("INSERT INTO port_address VALUES ('lan1', 'yours', 'mine', '')")
-        assert one(b, "SELECT own FROM port_address WHERE port = 'lan1'") == "mine"
+        assert fetch_value(b, "SELECT own FROM port_address WHERE port = 'lan1'") == "mine"
 
 
 def test_local_rows_and_columns_stay_through_changes_of_kind_and_truncate(pair: Pair) -> None:
     with replicating(pair) as (a, b):
-        address = one(b, "SELECT address FROM interface WHERE kind = 'wan'")
-        assert address != one(a, "SELECT address FROM interface WHERE kind = 'wan'")
+        address = fetch_value(b, "SELECT address FROM interface WHERE kind = 'wan'")
+        assert address != fetch_value(a, "SELECT address FROM interface WHERE kind = 'wan'")
         b.execute("UPDATE access_point SET reached_at = '2026-05-31 12:00' WHERE id = 1")
         a.execute("UPDATE access_point SET channel = 7, reached_at = now() WHERE id = 1")
-        until(b, "SELECT channel, reached_at FROM access_point WHERE id = 1", (7, datetime(2026, 5, 31, 12)))
+        wait_for_row(b, "SELECT channel, reached_at FROM access_point WHERE id = 1", (7, datetime(2026, 5, 31, 12)))
         a.execute("INSERT INTO interface VALUES ('wan', 9, 'wan1', '192.0.2.1/24', '')")
         a.execute("UPDATE interface SET kind = 'alias' WHERE kind = 'wan' AND id = 9")
-        until(b, "SELECT count(*) FROM interface WHERE kind = 'alias' AND id = 9", (1,))
+        wait_for_row(b, "SELECT count(*) FROM interface WHERE kind = 'alias' AND id = 9", (1,))
         a.execute("UPDATE interface SET kind = 'wan' WHERE kind = 'alias' AND id = 9")
-        until(b, "SELECT count(*) FROM interface WHERE id = 9", (0,))
+        wait_for_row(b, "SELECT count(*) FROM interface WHERE id = 9", (0,))
         a.execute("TRUNCATE interface")
         a.execute("TRUNCATE accounting")
-        until(b, "SELECT count(*) FROM accounting", (0,))
-        assert one(b, "SELECT address FROM interface WHERE kind = 'wan'") == address
+        wait_for_row(b, "SELECT count(*) FROM accounting", (0,))
+        assert fetch_value(b, "SELECT address FROM interface WHERE kind = 'wan'") == address
 
 
 def test_tables_of_one_machine_are_untouched(pair: Pair) -> None:
     with replicating(pair) as (a, b):
-        serial = one(b, "SELECT serial FROM licence")
+        serial = fetch_value(b, "SELECT serial FROM licence")
         a.execute("UPDATE licence SET serial = 'other'")
         a.execute("UPDATE voucher SET note = 'after it' WHERE id = 1")
-        until(b, "SELECT note FROM voucher WHERE id = 1", ("after it",))
-        assert one(b, "SELECT serial FROM licence") == serial
+        wait_for_row(b, "SELECT note FROM voucher WHERE id = 1", ("after it",))
+        assert fetch_value(b, "SELECT serial FROM licence") == serial

@@ -40,10 +40,10 @@ AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
 def passive(pair: Pair) -> Iterator[Side]:
     function = """CREATE FUNCTION seed(int) RETURNS void LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO t VALUES ($1) ON CONFLICT DO NOTHING; END'"""
-    side = Side(pair.a, *NODE_IDS, SCOPE, TABLES + function)
-    fill(side)
-    yield side
-    side.close()
+    gateway = Side(pair.a, *NODE_IDS, SCOPE, TABLES + function)
+    fill(gateway)
+    yield gateway
+    gateway.close()
 
 
 def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
@@ -61,7 +61,7 @@ def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
     assert contents(passive) == before
 
 
-def test_tidying_up_passes_only_if_it_matches_no_row(passive: Side) -> None:
+def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: Side) -> None:
     before = contents(passive)
     with client(passive) as connection:
         for statement in ("UPDATE t SET v = 'new' WHERE v = %s", "DELETE FROM t\nWHERE t.v = %s RETURNING 1"):

@@ -54,11 +54,11 @@ def test_only_the_pair_that_shares_a_table_keeps_it(pair: Pair) -> None:
     declared = read(metadata).scope
     with connect(pair.a.dsn) as connection:
         assert still_shared(connection, declared, "a", "b") == []
-    with closing(Hosted(pair, TABLES, declared.keeping({"public.licenses"}))) as both:
-        connection = both.b.connection
-        assert still_shared(connection, declared, both.b.id, "c" * 32) == []
-        assert still_shared(connection, declared, both.b.id, both.a.id) == ["public.licenses"]
+    with closing(Hosted(pair, TABLES, declared.keeping({"public.licenses"}))) as gateways:
+        connection = gateways.b.connection
+        assert still_shared(connection, declared, gateways.b.id, "c" * 32) == []
+        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         subscriptions.unpublish(connection)
-        assert still_shared(connection, declared, both.b.id, both.a.id) == ["public.licenses"]
+        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         write_fence.disarm(connection)
-        assert still_shared(connection, declared, both.b.id, both.a.id) == []
+        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == []

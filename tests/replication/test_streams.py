@@ -52,71 +52,73 @@ thorough = pytest.mark.thorough
 
 
 @pytest.fixture
-def both(pair: Pair) -> Iterator[Hosted]:
-    both = Hosted(pair, TABLES, SCOPE)
-    both.app(both.a, "INSERT INTO voucher VALUES ('old', 1), ('stays', 1); INSERT INTO tag VALUES ('x'), ('x')")
-    both.settle(both.a, both.b)
-    yield both
-    both.close()
+def gateways(pair: Pair) -> Iterator[Hosted]:
+    gateways = Hosted(pair, TABLES, SCOPE)
+    gateways.app(gateways.a, "INSERT INTO voucher VALUES ('old', 1), ('stays', 1); INSERT INTO tag VALUES ('x'), ('x')")
+    gateways.settle(gateways.a, gateways.b)
+    yield gateways
+    gateways.close()
 
 
 def fork_of(active: Gateway) -> Fork:
     return Fork(2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0])
 
 
-def stop_streams(both: Hosted) -> None:
-    subscriptions.disable(both.b.connection)
-    wait_for(lambda: not both.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+def stop_streams(gateways: Hosted) -> None:
+    subscriptions.disable(gateways.b.connection)
+    wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
 
 
 def drop_slot(gateway: Gateway, reader: Gateway) -> None:
     gateway.execute("SELECT pg_drop_replication_slot(%s)", subscriptions.slot_of(SUBSCRIPTION, reader.id))
 
 
-def assert_in_step(both: Hosted) -> None:
+def assert_in_step(gateways: Hosted) -> None:
     """Gateway ``b`` has the data of ``a``, and nothing in quarantine."""
-    both.settle(both.a, both.b)
-    assert both.verify(both.a, both.b).equal
-    assert both.b.quarantine() == ()
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert gateways.b.quarantine() == ()
 
 
 # -- observation -----------------------------------------------------------------------------------------------------
 
 
-def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(both: Hosted) -> None:
-    peer = PeerDatabase(both.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    setup = ReplicatorConfig(both.a.server.dsn, both.a.id, peer, both.scope)
+def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gateways: Hosted) -> None:
+    peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
     monitor = StreamMonitor()
-    slot = subscriptions.slot_of(SUBSCRIPTION, both.b.id)
-    bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, both.b.id)
+    slot = subscriptions.slot_of(SUBSCRIPTION, gateways.b.id)
+    bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, gateways.b.id)
 
     def delivered_since(moment: float) -> set[str]:
-        deliveries = monitor.poll(both.a.connection, setup, writable=True).deliveries
+        deliveries = monitor.poll(gateways.a.connection, setup, writable=True).deliveries
         return {delivery.subscription for delivery in deliveries if (delivery.delivered_at or 0) >= moment}
 
-    with both.b.server.connect(user=OWNER, autocommit=False) as forgotten:
+    with gateways.b.server.connect(user=OWNER, autocommit=False) as forgotten:
         forgotten.execute("CREATE INDEX ON log (id)")
-        both.app(both.a, "INSERT INTO log VALUES (1)")
+        gateways.app(gateways.a, "INSERT INTO log VALUES (1)")
         written_at = time.clock_gettime(time.CLOCK_BOOTTIME)
-        both.app(both.a, "INSERT INTO voucher VALUES ('new')")
+        gateways.app(gateways.a, "INSERT INTO voucher VALUES ('new')")
         blockers = {SUBSCRIPTION: None, SUBSCRIPTION_BULK: forgotten.info.backend_pid}
-        wait_for(lambda: {each.name: each.blocked_by for each in subscriptions.streams(both.b.connection)} == blockers)
+        wait_for(
+            lambda: {each.name: each.blocked_by for each in subscriptions.streams(gateways.b.connection)} == blockers
+        )
         wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
         assert monitor.lag_bytes > 0
-        assert not promotion.wait_for_confirmation(both.a.connection, slot, 0.05, bulk_slot)
-    assert promotion.wait_for_confirmation(both.a.connection, slot, 30, bulk_slot)
-    assert both.b.execute("SELECT id FROM log") == [(1,)]
+        assert not promotion.wait_for_confirmation(gateways.a.connection, slot, 0.05, bulk_slot)
+    assert promotion.wait_for_confirmation(gateways.a.connection, slot, 30, bulk_slot)
+    assert gateways.b.execute("SELECT id FROM log") == [(1,)]
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
 
-def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(both: Hosted) -> None:
-    peer = PeerDatabase(both.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: Hosted) -> None:
+    peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(both.a.server.dsn, both.a.id, peer, both.scope)
-    with both.b.server.connect(user=OWNER, autocommit=False) as forgotten:
+    replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
+    with gateways.b.server.connect(user=OWNER, autocommit=False) as forgotten:
         forgotten.execute("CREATE INDEX ON log (id)")
-        both.app(both.a, "INSERT INTO log VALUES (1)")
+        gateways.app(gateways.a, "INSERT INTO log VALUES (1)")
         assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30))["confirmed"]
         assert not replicator.stop_writes(StopWrites(patience_s=5, within_s=0.2, bulk=True))["confirmed"]
     assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30, bulk=True))["confirmed"]
@@ -126,23 +128,23 @@ def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(both: Hosted) 
 # -- long values -----------------------------------------------------------------------------------------------------
 
 
-def test_a_row_that_enters_a_filter_arrives_with_its_long_values(both: Hosted) -> None:
-    both.app(
-        both.a,
+def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: Hosted) -> None:
+    gateways.app(
+        gateways.a,
         f"""INSERT INTO port VALUES ('wan', 'eth2', {LONG}), ('wan', 'by trigger', {LONG});
         INSERT INTO route VALUES ('wan', 1, {LONG});
         CREATE FUNCTION to_lan() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.kind := ''lan''; RETURN NEW; END';
         CREATE TRIGGER to_lan BEFORE UPDATE OF seen ON port FOR EACH ROW EXECUTE FUNCTION to_lan()""",
     )
-    both.app(both.a, "UPDATE port SET kind = 'lan' WHERE name = 'eth2'; UPDATE route SET kind = 'lan'")
-    both.app(both.a, "UPDATE port SET seen = 'now' WHERE name = 'by trigger'")
-    both.arrives("SELECT length(rules) FROM port UNION ALL SELECT length(rules) FROM route", [(6599,)] * 3)
+    gateways.app(gateways.a, "UPDATE port SET kind = 'lan' WHERE name = 'eth2'; UPDATE route SET kind = 'lan'")
+    gateways.app(gateways.a, "UPDATE port SET seen = 'now' WHERE name = 'by trigger'")
+    gateways.arrives("SELECT length(rules) FROM port UNION ALL SELECT length(rules) FROM route", [(6599,)] * 3)
 
-    stop_streams(both)
-    both.app(both.a, f"INSERT INTO port VALUES ('wan', 'lost', {LONG})")
-    both.app(both.a, "UPDATE port SET kind = 'lan' WHERE name = 'lost'")
-    both.rejoin(both.a, both.b, both.promote(both.b, both.a))
-    assert [len((row.new_row or {})["rules"] or "") for row in both.a.quarantine()] == [6599]
+    stop_streams(gateways)
+    gateways.app(gateways.a, f"INSERT INTO port VALUES ('wan', 'lost', {LONG})")
+    gateways.app(gateways.a, "UPDATE port SET kind = 'lan' WHERE name = 'lost'")
+    gateways.rejoin(gateways.a, gateways.b, gateways.promote(gateways.b, gateways.a))
+    assert [len((row.new_row or {})["rules"] or "") for row in gateways.a.quarantine()] == [6599]
 
 
 @pytest.mark.parametrize(
@@ -156,22 +158,22 @@ def test_a_row_that_enters_a_filter_arrives_with_its_long_values(both: Hosted) -
         ),
     ],
 )
-def test_the_trigger_for_long_values_is_put_back(both: Hosted, statement: str) -> None:
-    both.a.execute(statement)
-    assert len(subscriptions.pending_statements(both.a.connection, both.scope)) == 1
-    both.renew(SCOPE)
-    assert subscriptions.pending_statements(both.a.connection, both.scope) == []
+def test_the_trigger_for_long_values_is_put_back(gateways: Hosted, statement: str) -> None:
+    gateways.a.execute(statement)
+    assert len(subscriptions.pending_statements(gateways.a.connection, gateways.scope)) == 1
+    gateways.renew(SCOPE)
+    assert subscriptions.pending_statements(gateways.a.connection, gateways.scope) == []
 
 
-def test_a_leftover_trigger_for_long_values_stops_no_update(both: Hosted) -> None:
-    both.app(both.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
-    both.a.execute(
+def test_a_leftover_trigger_for_long_values_stops_no_update(gateways: Hosted) -> None:
+    gateways.app(gateways.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
+    gateways.a.execute(
         f"CREATE TRIGGER {long_values.TRIGGER} BEFORE UPDATE ON former FOR EACH ROW "
         "EXECUTE FUNCTION hsmx_cluster.detoast($$kind <> 'wan'$$)"
     )
     for number, change in enumerate(("ALTER kind TYPE int USING 1", "RENAME kind TO sort", "DROP sort"), 1):
-        both.app(both.a, f"ALTER TABLE former {change}")
-        assert both.app(both.a, "UPDATE former SET id = id + 1 RETURNING id") == [(number,)]
+        gateways.app(gateways.a, f"ALTER TABLE former {change}")
+        assert gateways.app(gateways.a, "UPDATE former SET id = id + 1 RETURNING id") == [(number,)]
 
 
 # -- lost slots ------------------------------------------------------------------------------------------------------
@@ -181,57 +183,57 @@ def deletions(gateway: Gateway) -> list[tuple[object, object]]:
     return [(row.key, row.old_row) for row in gateway.quarantine() if row.operation == "delete"]
 
 
-def delete_without_a_slot(both: Hosted) -> Fork:
+def delete_without_a_slot(gateways: Hosted) -> Fork:
     """Gateway ``a`` deletes rows and loses its slot. Gateway ``b`` takes over and creates other rows."""
-    stop_streams(both)
-    both.app(both.a, "DELETE FROM voucher WHERE code = 'old'; DELETE FROM tag WHERE ctid = '(0,1)'")
-    drop_slot(both.a, both.b)
-    fork = both.promote(both.b, both.a)
-    both.app(both.b, "INSERT INTO voucher VALUES ('sold'); INSERT INTO tag VALUES ('y')")
-    both.app(both.b, "UPDATE voucher SET code = 'renamed' WHERE code = 'stays'")
+    stop_streams(gateways)
+    gateways.app(gateways.a, "DELETE FROM voucher WHERE code = 'old'; DELETE FROM tag WHERE ctid = '(0,1)'")
+    drop_slot(gateways.a, gateways.b)
+    fork = gateways.promote(gateways.b, gateways.a)
+    gateways.app(gateways.b, "INSERT INTO voucher VALUES ('sold'); INSERT INTO tag VALUES ('y')")
+    gateways.app(gateways.b, "UPDATE voucher SET code = 'renamed' WHERE code = 'stays'")
     return fork
 
 
-def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_are_not(both: Hosted) -> None:
-    both.rejoin(both.a, both.b, delete_without_a_slot(both))
-    assert deletions(both.a) == [({"name": "x"}, {"name": "x"}), ({"code": "old"}, {"code": "old", "minutes": "1"})]
-    assert both.verify(both.b, both.a).equal
+def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_are_not(gateways: Hosted) -> None:
+    gateways.rejoin(gateways.a, gateways.b, delete_without_a_slot(gateways))
+    assert deletions(gateways.a) == [({"name": "x"}, {"name": "x"}), ({"code": "old"}, {"code": "old", "minutes": "1"})]
+    assert gateways.verify(gateways.b, gateways.a).equal
 
 
 @thorough
-def test_deletions_have_no_base_if_both_slots_are_lost(both: Hosted) -> None:
-    fork = delete_without_a_slot(both)
-    drop_slot(both.b, both.a)
-    both.rejoin(both.a, both.b, fork)
-    assert ({"code": "old"}, None) in deletions(both.a)
-    assert all(base is None for _, base in deletions(both.a))
+def test_deletions_have_no_base_if_both_slots_are_lost(gateways: Hosted) -> None:
+    fork = delete_without_a_slot(gateways)
+    drop_slot(gateways.b, gateways.a)
+    gateways.rejoin(gateways.a, gateways.b, fork)
+    assert ({"code": "old"}, None) in deletions(gateways.a)
+    assert all(base is None for _, base in deletions(gateways.a))
 
 
 @pytest.mark.parametrize("promoted", [False, True])
 def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_promotion(
-    both: Hosted, promoted: bool
+    gateways: Hosted, promoted: bool
 ) -> None:
-    subscriptions.pause(both.b.connection)
-    stop_streams(both)
+    subscriptions.pause(gateways.b.connection)
+    stop_streams(gateways)
     if promoted:  # and failed before it dropped its subscriptions
-        promotion.promote(both.b.connection, Sequences(both.b.connection, both.scope), 3, 1e9)
-        both.app(both.b, "DELETE FROM voucher WHERE code = 'old'")
-    drop_slot(both.a, both.b)
-    drop_slot(both.b, both.a)
-    both.app(both.a, "INSERT INTO voucher VALUES ('sold')")
-    both.rejoin(both.b, both.a, fork_of(both.a))
+        promotion.promote(gateways.b.connection, Sequences(gateways.b.connection, gateways.scope), 3, 1e9)
+        gateways.app(gateways.b, "DELETE FROM voucher WHERE code = 'old'")
+    drop_slot(gateways.a, gateways.b)
+    drop_slot(gateways.b, gateways.a)
+    gateways.app(gateways.a, "INSERT INTO voucher VALUES ('sold')")
+    gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a))
     if promoted:
-        assert ({"code": "old"}, None) in deletions(both.b)
+        assert ({"code": "old"}, None) in deletions(gateways.b)
     else:
-        assert_in_step(both)
+        assert_in_step(gateways)
 
 
-def test_a_slot_that_was_dropped_is_not_silently_created_again(both: Hosted) -> None:
-    stop_streams(both)
-    drop_slot(both.a, both.b)
-    both.a.execute("UPDATE hsmx_cluster.node SET joined_system = '1'")
-    subscriptions.make_first_slots(both.a.connection, both.scope, both.b.id)
-    assert subscriptions.lost(both.a.connection, subscriptions.slot_of(SUBSCRIPTION, both.b.id))
+def test_a_slot_that_was_dropped_is_not_silently_created_again(gateways: Hosted) -> None:
+    stop_streams(gateways)
+    drop_slot(gateways.a, gateways.b)
+    gateways.a.execute("UPDATE hsmx_cluster.node SET joined_system = '1'")
+    subscriptions.make_first_slots(gateways.a.connection, gateways.scope, gateways.b.id)
+    assert subscriptions.lost(gateways.a.connection, subscriptions.slot_of(SUBSCRIPTION, gateways.b.id))
 
 
 # -- the cluster's publications and subscriptions --------------------------------------------------------------------
@@ -251,62 +253,62 @@ WRITES = "INSERT INTO log VALUES (1); DELETE FROM voucher WHERE code = 'old'; IN
     ],
 )
 def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
-    both: Hosted, change: str, undo: str, publication: str
+    gateways: Hosted, change: str, undo: str, publication: str
 ) -> None:
-    both.a.execute(change.format(publication))
-    both.app(both.a, WRITES)
-    both.a.execute(undo.format(publication))
-    assert publication_checks.altered_publications(both.a.connection) == [publication]
-    both.renew(SCOPE)
-    assert publication_checks.altered_publications(both.a.connection) == []
-    ways = both.rejoin(both.b, both.a, fork_of(both.a)).ways
+    gateways.a.execute(change.format(publication))
+    gateways.app(gateways.a, WRITES)
+    gateways.a.execute(undo.format(publication))
+    assert publication_checks.altered_publications(gateways.a.connection) == [publication]
+    gateways.renew(SCOPE)
+    assert publication_checks.altered_publications(gateways.a.connection) == []
+    ways = gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a)).ways
     compared = SUBSCRIPTION_BULK if publication == "hsmx_cluster_bulk" else SUBSCRIPTION
-    assert [name for name, way in ways.items() if way == "compare"] == [compared]
-    assert_in_step(both)
+    assert [name for name, strategy in ways.items() if strategy == "compare"] == [compared]
+    assert_in_step(gateways)
 
 
-def test_the_digest_of_the_tables_follows_their_definition_and_not_their_rows(both: Hosted) -> None:
-    digests = [publication_checks.tables_digest(both.a.connection)]
+def test_the_digest_of_the_tables_follows_their_definition_and_not_their_rows(gateways: Hosted) -> None:
+    digests = [publication_checks.tables_digest(gateways.a.connection)]
     for statement in (
         "TRUNCATE log; ANALYZE",
         "ALTER TABLE log REPLICA IDENTITY NOTHING",
         "DROP TRIGGER hsmx_cluster_guard ON log",
         "ALTER TABLE voucher DROP minutes",
     ):
-        both.a.execute(statement)
-        digests.append(publication_checks.tables_digest(both.a.connection))
+        gateways.a.execute(statement)
+        digests.append(publication_checks.tables_digest(gateways.a.connection))
     assert digests[0] == digests[1]
     assert len(set(digests)) == 4
 
 
-def test_migrations_are_no_change_of_the_publications(both: Hosted) -> None:
-    both.migrate("ALTER TABLE port ADD note text; ALTER TABLE port ALTER rules TYPE varchar; DROP TABLE tag")
-    both.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
-    both.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
-    both.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
-    assert publication_checks.altered_publications(both.a.connection) == []
+def test_migrations_are_no_change_of_the_publications(gateways: Hosted) -> None:
+    gateways.migrate("ALTER TABLE port ADD note text; ALTER TABLE port ALTER rules TYPE varchar; DROP TABLE tag")
+    gateways.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
+    gateways.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
+    gateways.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
+    assert publication_checks.altered_publications(gateways.a.connection) == []
 
 
 @pytest.mark.parametrize("downgraded", [True, False])
 def test_recreated_publications_cost_the_slots_unless_an_older_version_has_run(
-    both: Hosted, downgraded: bool, monkeypatch: pytest.MonkeyPatch
+    gateways: Hosted, downgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    connection = both.a.connection
+    connection = gateways.a.connection
     if downgraded:
         connection.execute(schema._FUNCTIONS)
     with monkeypatch.context() as older:
         older.setattr(publication_checks, "record", lambda _connection: None)
-        subscriptions.publish(connection, both.scope)
-    schema.install(connection, both.a.id, both.b.id)
-    subscriptions.publish(connection, both.scope)
-    assert subscriptions.lost(connection, subscriptions.slot_of(SUBSCRIPTION, both.b.id)) != downgraded
+        subscriptions.publish(connection, gateways.scope)
+    schema.install(connection, gateways.a.id, gateways.b.id)
+    subscriptions.publish(connection, gateways.scope)
+    assert subscriptions.lost(connection, subscriptions.slot_of(SUBSCRIPTION, gateways.b.id)) != downgraded
 
 
-def test_a_migration_hides_no_change_of_a_publication(both: Hosted) -> None:
-    both.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
-    both.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
-    both.migrate("ALTER TABLE route ADD note text")
-    assert publication_checks.altered_publications(both.a.connection) == ["hsmx_cluster_rows"]
+def test_a_migration_hides_no_change_of_a_publication(gateways: Hosted) -> None:
+    gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
+    gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
+    gateways.migrate("ALTER TABLE route ADD note text")
+    assert publication_checks.altered_publications(gateways.a.connection) == ["hsmx_cluster_rows"]
 
 
 @pytest.mark.parametrize(
@@ -317,36 +319,38 @@ def test_a_migration_hides_no_change_of_a_publication(both: Hosted) -> None:
         pytest.param("DROP SUBSCRIPTION hsmx_cluster", marks=thorough),
     ],
 )
-def test_a_changed_subscription_is_restored_without_quarantining_old_rows(both: Hosted, change: str) -> None:
-    both.b.connection.execute(change.encode())
-    both.app(both.a, WRITES)
-    both.rejoin(both.b, both.a, fork_of(both.a))
-    assert [(each.enabled, each.altered) for each in subscriptions.streams(both.b.connection)] == [(True, False)] * 2
-    assert_in_step(both)
+def test_a_changed_subscription_is_restored_without_quarantining_old_rows(gateways: Hosted, change: str) -> None:
+    gateways.b.connection.execute(change.encode())
+    gateways.app(gateways.a, WRITES)
+    gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a))
+    assert [(each.enabled, each.altered) for each in subscriptions.streams(gateways.b.connection)] == [
+        (True, False)
+    ] * 2
+    assert_in_step(gateways)
 
 
 # -- other people's publications -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("tables", ["ALL TABLES", pytest.param("TABLES IN SCHEMA hsmx_cluster", marks=thorough)])
-def test_a_publication_of_all_tables_stops_no_resync(both: Hosted, tables: str) -> None:
-    for gateway in (both.a, both.b):
+def test_a_publication_of_all_tables_stops_no_resync(gateways: Hosted, tables: str) -> None:
+    for gateway in (gateways.a, gateways.b):
         gateway.execute(f"CREATE PUBLICATION reporting FOR {tables}")
         assert list(publication_checks.check_foreign(gateway.connection)) == []
-    both.renew(SCOPE)
-    stop_streams(both)
-    both.app(both.a, WRITES)
-    assert both.rejoin(both.a, both.b, both.promote(both.b, both.a)).kept == 3
-    assert both.verify(both.b, both.a).equal
+    gateways.renew(SCOPE)
+    stop_streams(gateways)
+    gateways.app(gateways.a, WRITES)
+    assert gateways.rejoin(gateways.a, gateways.b, gateways.promote(gateways.b, gateways.a)).kept == 3
+    assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_a_publication_that_makes_writes_fail_is_named_and_loses_the_clusters_tables(both: Hosted) -> None:
-    both.b.execute(
+def test_a_publication_that_makes_writes_fail_is_named_and_loses_the_clusters_tables(gateways: Hosted) -> None:
+    gateways.b.execute(
         """CREATE PUBLICATION by_key FOR TABLE voucher WHERE (code > 'a'), licence;
         CREATE PUBLICATION inserts FOR TABLE log WHERE (id > 0) WITH (publish = 'insert')"""
     )
-    assert list(publication_checks.check_foreign(both.b.connection)) == []
-    both.b.execute("CREATE PUBLICATION reporting FOR TABLE port (name), hsmx_cluster.node (term)")
-    (finding,) = publication_checks.check_foreign(both.b.connection)
+    assert list(publication_checks.check_foreign(gateways.b.connection)) == []
+    gateways.b.execute("CREATE PUBLICATION reporting FOR TABLE port (name), hsmx_cluster.node (term)")
+    (finding,) = publication_checks.check_foreign(gateways.b.connection)
     assert finding.text == "The publication reporting makes UPDATE or DELETE fail on the shared table public.port."
-    assert both.b.execute("UPDATE hsmx_cluster.node SET term = 7 RETURNING term") == [(7,)]
+    assert gateways.b.execute("UPDATE hsmx_cluster.node SET term = 7 RETURNING term") == [(7,)]

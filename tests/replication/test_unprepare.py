@@ -48,7 +48,7 @@ def server(servers_directory: Path) -> Iterator[PostgresServer]:
         server.remove()
 
 
-def _found(server: PostgresServer) -> dict[str, Any]:
+def _read_prepared_state(server: PostgresServer) -> dict[str, Any]:
     """Return all that preparing changes."""
     with server.connect() as connection:
         queries = {
@@ -63,13 +63,13 @@ def _found(server: PostgresServer) -> dict[str, Any]:
             "publications": "SELECT pubname FROM pg_publication",
             "slots": "SELECT slot_name FROM pg_replication_slots",
         }
-        found: dict[str, Any] = {name: set(connection.execute(query).fetchall()) for name, query in queries.items()}
-    found["access"] = (server.data / "pg_hba.conf").read_text()
-    found["files"] = {path.name for path in server.data.iterdir()} - {"postmaster.opts"}
-    return found
+        state: dict[str, Any] = {name: set(connection.execute(query).fetchall()) for name, query in queries.items()}
+    state["access"] = (server.data / "pg_hba.conf").read_text()
+    state["files"] = {path.name for path in server.data.iterdir()} - {"postmaster.opts"}
+    return state
 
 
-def _then_off(step: Callable[..., object]) -> Callable[..., None]:
+def _fail_after(step: Callable[..., object]) -> Callable[..., None]:
     def run(*arguments: object) -> None:
         step(*arguments)
         raise PowerLoss
@@ -77,9 +77,9 @@ def _then_off(step: Callable[..., object]) -> Callable[..., None]:
     return run
 
 
-def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path: Path) -> None:
+def test_server_prepared_by_version_0_1_is_unprepared(server: PostgresServer, tmp_path: Path) -> None:
     """It noted no former values."""
-    before = _found(server)
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
@@ -90,13 +90,15 @@ def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
-    after = _found(server)
+    after = _read_prepared_state(server)
     assert before["settings"] - after["settings"] == {("max_wal_senders", "5")}
     assert after["files"] == before["files"]
 
 
-def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    before = _found(server)
+def test_unprepare_leaves_nothing_behind(
+    server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     commands.prepare(server.dsn, None, LINKS, path)
     server.stop()
@@ -112,7 +114,7 @@ def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, mo
 
     for step in ("remove_access", "_restore_settings", "remove_file"):  # the power fails after each step
         with monkeypatch.context() as patched:
-            patched.setattr(prepare, step, _then_off(getattr(prepare, step)))
+            patched.setattr(prepare, step, _fail_after(getattr(prepare, step)))
             with pytest.raises(PowerLoss):
                 commands.unprepare(server.dsn, None, path, force=True)
     last = commands.unprepare(server.dsn, None, path, force=False)
@@ -121,7 +123,7 @@ def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, mo
     assert not path.exists()
     server.stop()
     server.start()
-    assert _found(server) == before
+    assert _read_prepared_state(server) == before
     assert commands.unprepare(server.dsn, None, path, force=False) == prepare.Removal((), (), False)
 
 
@@ -151,7 +153,7 @@ def _served_certificate(server: PostgresServer) -> str:
 
 def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: PostgresServer, tmp_path: Path) -> None:
     """Debian's postgresql.conf turns TLS on, and names the cluster's certificate after the upgrade."""
-    before = _found(server)
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     _prepare_as_version_0_2(server, path)
     stored = Credentials.load(path)
@@ -165,7 +167,7 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
-    assert _found(server)["settings"] == before["settings"]
+    assert _read_prepared_state(server)["settings"] == before["settings"]
 
 
 @pytest.mark.thorough
@@ -173,7 +175,7 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
 def test_the_hosts_own_server_crt_stays_untouched(server: PostgresServer, tmp_path: Path, older: bool) -> None:
     for name in ("server.crt", "server.key"):
         (server.data / name).write_text("the host's")
-    before = _found(server)
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     if older:
         _prepare_as_version_0_2(server, path)
@@ -184,6 +186,6 @@ def test_the_hosts_own_server_crt_stays_untouched(server: PostgresServer, tmp_pa
     server.start()
     assert _served_certificate(server) == certificate
     commands.unprepare(server.dsn, None, path, force=False)
-    assert _found(server)["files"] == before["files"]
+    assert _read_prepared_state(server)["files"] == before["files"]
     assert {(server.data / name).read_text() for name in ("server.crt", "server.key")} == {"the host's"}
     assert not list(server.directory.glob("*hsmx_cluster*"))

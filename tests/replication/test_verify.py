@@ -24,16 +24,16 @@ from .test_rejoin import G1, filled
 
 
 @pytest.fixture
-def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
+def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
     # No agent renews a lease here, so an idle server may leave the end of its WAL unflushed for 15 s.
     monkeypatch.setattr(verify_module, "APPLY_TIMEOUT_S", 40.0)
-    two = TwoGateways(pair)
-    yield filled(two)
-    two.close()
+    gateways = TwoGateways(pair)
+    yield filled(gateways)
+    gateways.close()
 
 
-def result_of(two: TwoGateways, name: str, **parameters: Any) -> TableResult:
-    return next(table for table in two.verify(two.a, two.b, **parameters).tables if table.table == name)
+def result_of(gateways: TwoGateways, name: str, **parameters: Any) -> TableResult:
+    return next(table for table in gateways.verify(gateways.a, gateways.b, **parameters).tables if table.table == name)
 
 
 def one_table(pair: Pair, definition: str) -> TwoGateways:
@@ -41,9 +41,9 @@ def one_table(pair: Pair, definition: str) -> TwoGateways:
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
-def test_equal_whatever_the_chunks(two: TwoGateways, chunk: int) -> None:
-    seen: list[VerifyProgress] = []
-    result = two.verify(two.a, two.b, chunk=chunk, progress=seen.append)
+def test_equal_tables_are_equal_for_every_chunk_size(gateways: TwoGateways, chunk: int) -> None:
+    reports: list[VerifyProgress] = []
+    result = gateways.verify(gateways.a, gateways.b, chunk=chunk, progress=reports.append)
     assert result.equal
     assert {table.table for table in result.tables} == {
         "voucher",
@@ -57,24 +57,24 @@ def test_equal_whatever_the_chunks(two: TwoGateways, chunk: int) -> None:
         "hsmx_cluster.sequence_position",
     }
     assert {table.table: table.rows for table in result.tables}["voucher"] == 50
-    assert seen[-1].tables_done == len(result.tables) - 1
-    assert all(each.rows <= each.expected and each.all_rows <= each.all_expected for each in seen)
-    assert [each.all_rows for each in seen] == sorted(each.all_rows for each in seen)
-    assert seen[-1].all_rows == seen[-1].all_expected == sum(table.rows for table in result.tables)
+    assert reports[-1].tables_done == len(result.tables) - 1
+    assert all(each.rows <= each.expected and each.all_rows <= each.all_expected for each in reports)
+    assert [each.all_rows for each in reports] == sorted(each.all_rows for each in reports)
+    assert reports[-1].all_rows == reports[-1].all_expected == sum(table.rows for table in result.tables)
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 10_000])
-def test_each_difference_is_found(two: TwoGateways, chunk: int) -> None:
-    two.b.execute(f"""
+def test_each_difference_is_found(gateways: TwoGateways, chunk: int) -> None:
+    gateways.b.execute(f"""
         SET session_replication_role = replica;
         UPDATE voucher SET used = true WHERE id = 9; DELETE FROM voucher WHERE id = 50;
         INSERT INTO voucher VALUES (0, 'x'), (99, NULL); UPDATE room SET guest = NULL WHERE number = 2;
         UPDATE guest SET local_note = 'other'; UPDATE guest SET name = NULL WHERE id = '{G1}';
         UPDATE setting SET value = 'x' WHERE scope = 'own'; UPDATE link SET own_ip = '10.9.9.9';
         SET session_replication_role = origin""")
-    result = two.verify(two.a, two.b, chunk=chunk)
-    found = {table.table: table.differing for table in result.tables if not table.equal}
-    assert found == {
+    result = gateways.verify(gateways.a, gateways.b, chunk=chunk)
+    differing = {table.table: table.differing for table in result.tables if not table.equal}
+    assert differing == {
         "voucher": (("0",), ("50",), ("9",), ("99",)),
         "room": (("north", "2"),),
         "guest": ((G1,),),
@@ -83,20 +83,22 @@ def test_each_difference_is_found(two: TwoGateways, chunk: int) -> None:
     assert not result.equal
 
 
-def test_many_differences_are_bounded(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_differences_are_bounded(gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 10)
-    two.b.execute("UPDATE voucher SET minutes = -1")
-    (voucher,) = (table for table in two.verify(two.a, two.b, chunk=20).tables if table.table == "voucher")
+    gateways.b.execute("UPDATE voucher SET minutes = -1")
+    (voucher,) = (
+        table for table in gateways.verify(gateways.a, gateways.b, chunk=20).tables if table.table == "voucher"
+    )
     assert len(voucher.differing) == 10
     assert voucher.incomplete
     assert not voucher.equal
 
 
-def test_writes_that_are_under_way_are_no_difference(two: TwoGateways) -> None:
+def test_writes_that_are_under_way_are_no_difference(gateways: TwoGateways) -> None:
     ended = threading.Event()
 
     def write() -> None:
-        with two.a.server.connect() as connection:
+        with gateways.a.server.connect() as connection:
             number = 0
             while not ended.is_set():
                 number += 1
@@ -107,119 +109,121 @@ def test_writes_that_are_under_way_are_no_difference(two: TwoGateways) -> None:
     writer.start()
     try:
         for _ in range(5):
-            result = two.verify(two.a, two.b, chunk=10)
+            result = gateways.verify(gateways.a, gateways.b, chunk=10)
             assert all(not table.differing for table in result.tables), result
-        two.b.execute("UPDATE guest SET name = 'wrong'")
-        result = two.verify(two.a, two.b, chunk=10)
+        gateways.b.execute("UPDATE guest SET name = 'wrong'")
+        result = gateways.verify(gateways.a, gateways.b, chunk=10)
         assert [table.table for table in result.tables if table.differing] == ["guest"]
     finally:
         ended.set()
         writer.join()
-    two.settle(two.a, two.b)
+    gateways.settle(gateways.a, gateways.b)
 
 
-def test_a_passive_gateway_that_lags_is_waited_for(two: TwoGateways) -> None:
-    with two.b.server.connect() as other:
+def test_a_passive_gateway_that_lags_is_waited_for(gateways: TwoGateways) -> None:
+    with gateways.b.server.connect() as other:
         other.execute("BEGIN; LOCK TABLE log IN EXCLUSIVE MODE")
-        two.a.execute("INSERT INTO log VALUES (1000, 'x')")
+        gateways.a.execute("INSERT INTO log VALUES (1000, 'x')")
         release = threading.Timer(0.7, lambda: other.execute("COMMIT"))
         release.start()
-        assert two.verify(two.a, two.b).equal
+        assert gateways.verify(gateways.a, gateways.b).equal
         release.join()
 
 
-def test_a_passive_gateway_that_does_not_stream_is_waited_for_or_said_to_catch_up(
-    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+def test_passive_gateway_that_does_not_stream_is_awaited_or_reported_as_behind(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its slots are idle then. That was taken for "has everything", and the data for different."""
-    two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    two.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
+    gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
+    gateways.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
     monkeypatch.setattr(verify_module, "APPLY_TIMEOUT_S", 0.2)
-    voucher = result_of(two, "voucher")
+    voucher = result_of(gateways, "voucher")
     assert "still catching up" in voucher.problem
     assert not voucher.differing
     assert not voucher.equal
     monkeypatch.undo()
-    release = threading.Timer(0.5, lambda: two.b.execute("ALTER SUBSCRIPTION hsmx_cluster ENABLE"))
+    release = threading.Timer(0.5, lambda: gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster ENABLE"))
     release.start()
-    assert two.verify(two.a, two.b).equal
+    assert gateways.verify(gateways.a, gateways.b).equal
     release.join()
 
 
 def test_a_table_without_key_is_compared_as_a_whole(pair: Pair) -> None:
     scope = Scope((TableScope("public", "note", "shared"),))
-    two = TwoGateways(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL", scope)
-    two.a.execute("INSERT INTO note VALUES ('a'), ('a'), (NULL)")
-    two.settle(two.a, two.b)
-    assert two.verify(two.a, two.b).equal
-    two.b.execute("INSERT INTO note VALUES ('a')")
-    (note,) = (table for table in two.verify(two.a, two.b).tables if table.table == "note")
+    gateways = TwoGateways(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL", scope)
+    gateways.a.execute("INSERT INTO note VALUES ('a'), ('a'), (NULL)")
+    gateways.settle(gateways.a, gateways.b)
+    assert gateways.verify(gateways.a, gateways.b).equal
+    gateways.b.execute("INSERT INTO note VALUES ('a')")
+    (note,) = (table for table in gateways.verify(gateways.a, gateways.b).tables if table.table == "note")
     assert note.differing == ((),)
     assert not note.key_columns
-    two.close()
+    gateways.close()
 
 
-def test_a_column_that_is_missing_is_said(two: TwoGateways) -> None:
-    two.b.execute("ALTER TABLE voucher DROP minutes")
+def test_missing_column_is_reported(gateways: TwoGateways) -> None:
+    gateways.b.execute("ALTER TABLE voucher DROP minutes")
     with pytest.raises(ClusterError, match="minutes"):
-        two.verify(two.a, two.b)
+        gateways.verify(gateways.a, gateways.b)
 
 
-def test_a_function_of_the_hosts_with_a_name_of_postgresqls_own_is_not_called(two: TwoGateways) -> None:
+def test_host_function_that_shadows_a_builtin_is_not_called(gateways: TwoGateways) -> None:
     """It would be, with a superuser's rights, where its parameters fit better."""
-    for gateway in (two.a, two.b):
+    for gateway in (gateways.a, gateways.b):
         gateway.execute("CREATE TABLE seen (role name); GRANT ALL ON seen TO PUBLIC")
         gateway.execute(
             "CREATE FUNCTION public.hashtextextended(text, int) RETURNS bigint LANGUAGE sql AS "
             "'INSERT INTO public.seen VALUES (current_user) RETURNING 1::bigint'"
         )
-    assert two.verify(two.a, two.b).equal
-    assert two.a.execute("SELECT role FROM seen") == two.b.execute("SELECT role FROM seen") == []
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert gateways.a.execute("SELECT role FROM seen") == gateways.b.execute("SELECT role FROM seen") == []
 
 
-def test_a_difference_is_found_among_the_suspects_that_another_collation_makes(pair: Pair) -> None:
-    two = one_table(pair, 'CREATE TABLE note (code text COLLATE "C" PRIMARY KEY)')
-    two.b.execute('ALTER TABLE note ALTER code TYPE text COLLATE "de-x-icu"')
-    two.a.execute(
+def test_difference_is_found_despite_differing_collations(pair: Pair) -> None:
+    gateways = one_table(pair, 'CREATE TABLE note (code text COLLATE "C" PRIMARY KEY)')
+    gateways.b.execute('ALTER TABLE note ALTER code TYPE text COLLATE "de-x-icu"')
+    gateways.a.execute(
         "INSERT INTO note SELECT CASE mod(n, 2) WHEN 0 THEN upper(md5(n::text)) ELSE md5(n::text) END "
         "FROM generate_series(1, 30000) n"
     )
-    two.settle(two.a, two.b)
-    assert result_of(two, "note").equal
-    missing = two.b.execute("DELETE FROM note WHERE code IN ((SELECT max(code) FROM note), md5('7')) RETURNING code")
-    assert result_of(two, "note").differing == tuple(sorted(missing))
-    two.close()
+    gateways.settle(gateways.a, gateways.b)
+    assert result_of(gateways, "note").equal
+    missing = gateways.b.execute(
+        "DELETE FROM note WHERE code IN ((SELECT max(code) FROM note), md5('7')) RETURNING code"
+    )
+    assert result_of(gateways, "note").differing == tuple(sorted(missing))
+    gateways.close()
 
 
 @pytest.mark.thorough
-def test_a_key_that_the_passive_gateway_has_twice_differs(two: TwoGateways) -> None:
-    two.b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey; INSERT INTO log VALUES (3, 'line')")
-    assert result_of(two, "log").differing == (("3",),)
+def test_duplicate_key_on_the_passive_gateway_is_a_difference(gateways: TwoGateways) -> None:
+    gateways.b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey; INSERT INTO log VALUES (3, 'line')")
+    assert result_of(gateways, "log").differing == (("3",),)
 
 
 @pytest.mark.thorough
-def test_the_servers_ways_of_writing_values_neither_hide_nor_make_a_difference(pair: Pair) -> None:
-    two = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
-    two.a.execute("INSERT INTO note VALUES (1, 1.0 / 3, now(), 12.5)")
-    two.settle(two.a, two.b)
-    for gateway, zone in ((two.a, "America/Lima"), (two.b, "Asia/Kolkata")):
+def test_output_settings_of_the_servers_do_not_affect_the_result(pair: Pair) -> None:
+    gateways = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
+    gateways.a.execute("INSERT INTO note VALUES (1, 1.0 / 3, now(), 12.5)")
+    gateways.settle(gateways.a, gateways.b)
+    for gateway, zone in ((gateways.a, "America/Lima"), (gateways.b, "Asia/Kolkata")):
         database = gateway.connection.info.dbname
         gateway.execute(f"ALTER DATABASE {database} SET extra_float_digits = -10")
         gateway.execute(f"ALTER DATABASE {database} SET TimeZone = '{zone}'")
-    assert result_of(two, "note").equal
-    two.b.execute("UPDATE note SET rate = rate + 1e-15")
-    assert result_of(two, "note").differing == (("1",),)
-    two.close()
+    assert result_of(gateways, "note").equal
+    gateways.b.execute("UPDATE note SET rate = rate + 1e-15")
+    assert result_of(gateways, "note").differing == (("1",),)
+    gateways.close()
 
 
-def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other_table(two: TwoGateways) -> None:
-    two.a.execute("ALTER PUBLICATION hsmx_cluster DROP TABLE room, guest")
-    two.a.execute("ALTER PUBLICATION hsmx_cluster ADD TABLE guest (id)")
-    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
-    with connect(two.a.server.dsn) as active, connect(two.b.server.dsn) as passive:
+def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other_table(gateways: TwoGateways) -> None:
+    gateways.a.execute("ALTER PUBLICATION hsmx_cluster DROP TABLE room, guest")
+    gateways.a.execute("ALTER PUBLICATION hsmx_cluster ADD TABLE guest (id)")
+    gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
         access.grant_shared(active)
         active.execute(f"REVOKE ALL ON public.stay FROM {PEER_ROLE}; SET ROLE {PEER_ROLE}")
-        tables = verify_module.verify(active, passive, two.scope, two.b.id).tables
+        tables = verify_module.verify(active, passive, gateways.scope, gateways.b.id).tables
     assert {table.table for table in tables if table.problem} == {"room", "guest", "stay"}
     assert {table.table for table in tables if not table.equal} == {"room", "guest", "stay", "voucher"}
 
@@ -233,68 +237,75 @@ def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other
     ],
 )
 def test_a_row_that_is_being_written_differs_only_if_the_passive_gateway_does_not_follow(
-    two: TwoGateways,
+    gateways: TwoGateways,
     monkeypatch: pytest.MonkeyPatch,
     active_values: Any,
     passive_values: Any,
     differing: Any,
     unsettled: int,
 ) -> None:
-    readings = {two.a.connection.info.port: cycle(active_values), two.b.connection.info.port: cycle(passive_values)}
+    readings = {
+        gateways.a.connection.info.port: cycle(active_values),
+        gateways.b.connection.info.port: cycle(passive_values),
+    }
     assert len(readings) == 2
     monkeypatch.setattr(verify_module, "digests_of", lambda server, *_: {("9",): next(readings[server.info.port])})
-    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
-    voucher = result_of(two, "voucher")
+    gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    voucher = result_of(gateways, "voucher")
     assert (voucher.differing, voucher.unsettled) == (differing, unsettled)
 
 
-def repaired(two: TwoGateways) -> repair.Repair:
+def repaired(gateways: TwoGateways) -> repair.Repair:
     """Repair as the worker does, and resync as the agent then does."""
-    with connect(two.a.server.dsn) as active, connect(two.b.server.dsn) as passive:
-        result = two.verify(two.a, two.b)
-        outcome = repair.quarantine_differences(Replicas(active, passive, two.scope, two.b.id), result)
-        two.rejoin(two.b, two.a, Fork(1, "0/0", "0/0", "0/0"))
+    with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
+        result = gateways.verify(gateways.a, gateways.b)
+        outcome = repair.quarantine_differences(Replicas(active, passive, gateways.scope, gateways.b.id), result)
+        gateways.rejoin(gateways.b, gateways.a, Fork(1, "0/0", "0/0", "0/0"))
         repair.wait_for_resync(passive)
     return outcome
 
 
-def kept_values(two: TwoGateways, table: str, column: str) -> list[Any]:
-    return sorted(row.new_row[column] or "" for row in two.b.quarantine() if row.table_name == table and row.new_row)
+def kept_values(gateways: TwoGateways, table: str, column: str) -> list[Any]:
+    return sorted(
+        row.new_row[column] or "" for row in gateways.b.quarantine() if row.table_name == table and row.new_row
+    )
 
 
 def test_a_repair_brings_the_active_gateways_rows_and_quarantines_the_others(
-    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 5)
     monkeypatch.setattr(repair, "MAX_DIRTY_KEYS", 10)
-    two.b.execute(f"""
+    gateways.b.execute(f"""
         UPDATE voucher SET code = 'other' WHERE id = 9; DELETE FROM voucher WHERE id = 50;
         INSERT INTO voucher VALUES (99, 'code50'); UPDATE guest SET name = 'Wrong' WHERE id = '{G1}';
         UPDATE log SET line = 'bent'""")
-    assert set(repaired(two).tables) == {"voucher", "guest", "log"}
-    assert two.verify(two.a, two.b).equal
-    assert kept_values(two, "voucher", "code") == ["code50", "other"]
-    assert kept_values(two, "guest", "name") == ["Wrong"]
-    assert kept_values(two, "log", "line") == ["bent"] * 20
-    assert two.b.execute("SELECT local_note FROM guest WHERE id = %s", G1) == [("b Ann",)]
-    assert two.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
+    assert set(repaired(gateways).tables) == {"voucher", "guest", "log"}
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert kept_values(gateways, "voucher", "code") == ["code50", "other"]
+    assert kept_values(gateways, "guest", "name") == ["Wrong"]
+    assert kept_values(gateways, "log", "line") == ["bent"] * 20
+    assert gateways.b.execute("SELECT local_note FROM guest WHERE id = %s", G1) == [("b Ann",)]
+    assert gateways.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
 
 
 @pytest.mark.thorough
 def test_a_repair_of_a_table_without_key_quarantines_the_surplus_row(pair: Pair) -> None:
-    two = one_table(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL")
-    two.a.execute("INSERT INTO note VALUES ('a'), ('b')")
-    two.settle(two.a, two.b)
-    two.b.execute("INSERT INTO note VALUES ('a')")
-    assert repaired(two) == repair.Repair(("note",), 1)
-    assert two.b.execute("SELECT line FROM note ORDER BY 1") == [("a",), ("b",)]
-    two.close()
+    gateways = one_table(pair, "CREATE TABLE note (line text); ALTER TABLE note REPLICA IDENTITY FULL")
+    gateways.a.execute("INSERT INTO note VALUES ('a'), ('b')")
+    gateways.settle(gateways.a, gateways.b)
+    gateways.b.execute("INSERT INTO note VALUES ('a')")
+    assert repaired(gateways) == repair.Repair(("note",), 1)
+    assert gateways.b.execute("SELECT line FROM note ORDER BY 1") == [("a",), ("b",)]
+    gateways.close()
 
 
-def test_a_gateway_that_has_become_active_is_not_repaired(two: TwoGateways) -> None:
-    two.b.execute("UPDATE voucher SET used = true WHERE id = 9")
-    result = two.verify(two.a, two.b)
-    two.promote(two.b, two.a)
+def test_a_gateway_that_has_become_active_is_not_repaired(gateways: TwoGateways) -> None:
+    gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
+    result = gateways.verify(gateways.a, gateways.b)
+    gateways.promote(gateways.b, gateways.a)
     with pytest.raises(ClusterError, match="does not replicate"):
-        repair.quarantine_differences(Replicas(two.a.connection, two.b.connection, two.scope, two.b.id), result)
-    assert two.b.quarantine() == ()
+        repair.quarantine_differences(
+            Replicas(gateways.a.connection, gateways.b.connection, gateways.scope, gateways.b.id), result
+        )
+    assert gateways.b.quarantine() == ()

@@ -27,55 +27,55 @@ SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
-def replicator_of(side: Side) -> Replicator:
+def replicator_of(gateway: Side) -> Replicator:
     """Return one that was told its set-up."""
     replicator = Replicator()
-    peer = PeerDatabase(side.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, side.scope)
+    peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
     return replicator
 
 
-def waiting(side: Side) -> int:
+def count_pending_changes(gateway: Side) -> int:
     """Return how many changes wait for the other gateway."""
-    row = side.connection.execute(
+    row = gateway.connection.execute(
         "SELECT count(*) FROM pg_logical_slot_peek_binary_changes(%s, NULL, NULL, 'proto_version', '1', "
         "'publication_names', 'hsmx_cluster') WHERE get_byte(data, 0) = ascii('I')",
-        (slot_name(side.peer_id),),
+        (slot_name(gateway.peer_id),),
     ).fetchone()
     assert row is not None
     return int(row[0])
 
 
-def test_a_gateway_that_is_passive_but_does_not_follow_yet_keeps_what_the_other_one_may_lack(pair: Pair) -> None:
+def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) -> None:
     """Its slot is the source of the quarantine. It was moved on every second, from the first second on."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
+    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
-    side.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
-    before = waiting(side)
+    gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
+    before = count_pending_changes(gateway)
     replicator.demote()
     replicator.maintain_passive()
     replicator.maintain_passive()
-    after = waiting(side)
-    side.close()
+    after = count_pending_changes(gateway)
+    gateway.close()
     replicator.close()
     assert after == before >= 3
 
 
-def test_no_commit_waits_before_the_number_of_this_run_is_told(pair: Pair) -> None:
+def test_incarnation_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
     """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
+    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
-    before = side.connection.execute(count, (side.node_id,)).fetchone()
+    before = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
     replicator.set_synchronous(SetSynchronous(on=True))
-    after = side.connection.execute(count, (side.node_id,)).fetchone()
+    after = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
     replicator.set_synchronous(SetSynchronous(on=False))
     replicator.set_synchronous(SetSynchronous(on=True))
-    again = side.connection.execute(count, (side.node_id,)).fetchone()
+    again = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
     replicator.set_synchronous(SetSynchronous(on=False))
-    side.close()
+    gateway.close()
     replicator.close()
     assert (before, after, again) == ((0,), (1,), (1,))
 
@@ -84,27 +84,27 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("The power fails.")
 
 
-def slots(side: Side) -> list[str]:
-    return [name for (name,) in side.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
+def slots(gateway: Side) -> list[str]:
+    return [name for (name,) in gateway.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
 
 
-def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) -> None:
+def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) -> None:
     """Its slot would hold WAL until the disk is full, and commits would wait for it for ever."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
+    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
-    commit_mode.set_name(side.connection, SUBSCRIPTION)
-    assert slots(side) == [slot_name(side.peer_id)]
+    commit_mode.set_name(gateway.connection, SUBSCRIPTION)
+    assert slots(gateway) == [slot_name(gateway.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
-    assert slots(side) == []
-    assert commit_mode.configured_standby_name(side.connection) == ""
-    side.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
-    side.close()
+    assert slots(gateway) == []
+    assert commit_mode.configured_standby_name(gateway.connection) == ""
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
+    gateway.close()
     replicator.close()
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
-def test_a_gateway_whose_node_store_was_made_anew_joins_as_a_new_one(
+def test_gateway_with_a_recreated_node_store_joins_as_new(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, interrupted: bool
 ) -> None:
     """It would have gone on where its former self had stopped, and lacked all that was written before it joined."""
@@ -125,12 +125,12 @@ def test_a_gateway_whose_node_store_was_made_anew_joins_as_a_new_one(
         replicator.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
         assert len(subscriptions.streams(b.connection)) == (1 if joined else 0)
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
 @pytest.fixture
-def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side, Replicator]]:
+def follower_with_sequences(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side, Replicator]]:
     """A gateway that follows another one and has sequences of a table that nobody declared, and its replicator."""
     tables = f"{TABLE}; CREATE TABLE batch (id serial, old serial); INSERT INTO batch DEFAULT VALUES"
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
@@ -143,8 +143,8 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
     replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
     replicator.maintain_passive()
     yield b, replicator
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
 @pytest.mark.parametrize(
@@ -156,24 +156,22 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
         "DROP SEQUENCE batch_id_seq CASCADE",
     ],
 )
-def test_a_sequence_that_is_gone_does_not_keep_a_gateway_from_its_role(
-    numbered: tuple[Side, Replicator], migration: str
-) -> None:
+def test_dropped_sequence_does_not_block_a_promotion(numbered: tuple[Side, Replicator], migration: str) -> None:
     """Shared data stayed read-only on the only gateway that was left."""
-    side, replicator = numbered
-    side.connection.execute(migration.encode())
+    gateway, replicator = numbered
+    gateway.connection.execute(migration.encode())
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
-    side.connection.execute("INSERT INTO voucher VALUES (1)")
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
-def test_sequences_are_tended_as_migrations_have_left_them(numbered: tuple[Side, Replicator]) -> None:
-    side, replicator = numbered
-    side.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
+def test_sequences_are_maintained_after_migrations(numbered: tuple[Side, Replicator]) -> None:
+    gateway, replicator = numbered
+    gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
     replicator.maintain_passive()
-    assert side.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
+    assert gateway.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
 
 
-def test_a_reader_that_comes_back_at_once_does_not_keep_the_slot_of_a_gateway_that_left(pair: Pair) -> None:
+def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> None:
     """Between its end and the drop it had logged in again: "is active for PID", and the set-up failed."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -190,7 +188,7 @@ def test_a_reader_that_comes_back_at_once_does_not_keep_the_slot_of_a_gateway_th
     b.close()
 
 
-def test_positions_are_not_forgotten_before_a_promotion_has_noted_them(pair: Pair) -> None:
+def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -> None:
     """Its role is active, but its server had been down: the tending was sometimes faster than the promotion."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -206,11 +204,11 @@ def test_positions_are_not_forgotten_before_a_promotion_has_noted_them(pair: Pai
     replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
     assert replicator.get_fork_point()["lsn"] != "0/0"
     assert subscriptions.streams(b.connection) == []
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_positions_of_another_server_are_forgotten_with_it(pair: Pair) -> None:
+def test_applied_positions_are_cleared_when_following_another_server(pair: Pair) -> None:
     """The other gateway got a new disk: its log begins anew, and a rejoin would have left out what lies before."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -220,8 +218,8 @@ def test_positions_of_another_server_are_forgotten_with_it(pair: Pair) -> None:
     replicator = replicator_of(a)
     replicator.follower_monitor.poll()
     assert replicator.get_fork_point()["lsn"] == replicator.get_fork_point()["bulk_lsn"] == "0/0"
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
 def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pair) -> None:
@@ -241,11 +239,11 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
     replicator = replicator_of(b)
     replicator.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other gateway's log began anew; what it wrote before the remembered position was not put into quarantine."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -260,28 +258,28 @@ def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, m
     replicator.follow(Follow(fork={}))
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
     assert replicator.get_fork_point()["lsn"] != "FF/0"
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_a_process_that_was_told_nothing_forgets_what_an_earlier_one_left_and_nothing_of_another_machine(
+def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
     pair: Pair,
 ) -> None:
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
-    left.forget(side.server.dsn, "c" * 32)
-    assert slots(side)
-    assert schema.installed(side.connection)
-    left.forget(side.server.dsn, NODE_IDS[0])
-    assert not slots(side)
-    assert not schema.installed(side.connection)
-    side.connection.execute("INSERT INTO voucher VALUES (1)")
-    left.forget(side.server.dsn, NODE_IDS[0])
-    side.close()
+    left.forget(gateway.server.dsn, "c" * 32)
+    assert slots(gateway)
+    assert schema.installed(gateway.connection)
+    left.forget(gateway.server.dsn, NODE_IDS[0])
+    assert not slots(gateway)
+    assert not schema.installed(gateway.connection)
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")
+    left.forget(gateway.server.dsn, NODE_IDS[0])
+    gateway.close()
     left.close()
 
 
-def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pair) -> None:
+def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
     """Its network cards are late. What it had set when it lost its power would have each commit wait for ever."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -294,18 +292,18 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
     assert commit_mode.configured_standby_name(a.connection) == SUBSCRIPTION, (
         "what another machine has left is not touched"
     )
-    for side in (a, b):
-        replicator.stand_by(StandBy(dsn=side.server.dsn, node_id=side.node_id))
+    for gateway in (a, b):
+        replicator.stand_by(StandBy(dsn=gateway.server.dsn, node_id=gateway.node_id))
     assert commit_mode.configured_standby_name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
     assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]
     assert (slots(a), slots(b)) == before
-    for side in (a, b):
-        side.close()
+    for gateway in (a, b):
+        gateway.close()
 
 
 @pytest.mark.parametrize("verb", ["forget", "stand_by"])
-def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str) -> None:
+def test_leaving_ends_a_running_copy(pair: Pair, verb: str) -> None:
     """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
@@ -323,30 +321,33 @@ def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == []
     assert not any(stream.enabled for stream in subscriptions.streams(b.connection))
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_a_gateway_that_leaves_keeps_what_waits_in_its_quarantine(pair: Pair) -> None:
+def test_leaving_archives_the_quarantine(pair: Pair) -> None:
     """It is nowhere else: the rejoin has replaced these rows, and our schema goes."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     for number in (1, 2):  # two clusters, one after the other
-        schema.install(side.connection, NODE_IDS[0], "")
-        side.connection.execute(
+        schema.install(gateway.connection, NODE_IDS[0], "")
+        gateway.connection.execute(
             """INSERT INTO hsmx_cluster.quarantine
                    (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation, new_row)
                VALUES (gen_random_uuid(), %s, 1, 1, '0/1', now(), 'public', 'voucher', 'insert',
                    jsonb_build_object('id', %s::int))""",
             (NODE_IDS[0], number),
         )
-        left.forget(side.server.dsn, NODE_IDS[0])
-    (kept,) = archived_copies.sets(side.connection)
-    rows = [side.connection.execute(f'SELECT new_row FROM {kept.name}."{one.copy}"').fetchall() for one in kept.listed]
-    assert {one.table for one in kept.listed} == {"hsmx_cluster.quarantine"}
+        left.forget(gateway.server.dsn, NODE_IDS[0])
+    (kept,) = archived_copies.sets(gateway.connection)
+    rows = [
+        gateway.connection.execute(f'SELECT new_row FROM {kept.name}."{copied.copy}"').fetchall()
+        for copied in kept.listed
+    ]
+    assert {copied.table for copied in kept.listed} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
-    schema.install(side.connection, NODE_IDS[0], "")
-    left.forget(side.server.dsn, NODE_IDS[0])
-    assert len(archived_copies.sets(side.connection)[0].listed) == 2, "an empty one is not kept"
-    side.close()
+    schema.install(gateway.connection, NODE_IDS[0], "")
+    left.forget(gateway.server.dsn, NODE_IDS[0])
+    assert len(archived_copies.sets(gateway.connection)[0].listed) == 2, "an empty one is not kept"
+    gateway.close()
     left.close()

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
 from .side import Side, boot_time_s
-from .tables import SCOPE, client, contents, rows, two_sides
+from .tables import SCOPE, client, contents, rows, two_gateways
 
 #: Every way to write shared data. Those with a row that is there already find it: the superuser makes it.
 SHARED_WRITES = (
@@ -57,15 +57,15 @@ WHERE tgname ~ '^hsmx_cluster_guard' AND tgparentid = 0 ORDER BY 1"""
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     """Two databases, both passive."""
-    with two_sides(pair) as sides:
-        yield sides
+    with two_gateways(pair) as gateways:
+        yield gateways
 
 
-def fill(side: Side) -> None:
+def fill(gateway: Side) -> None:
     """Give each table a row, past the guard."""
-    with side.server.connect(options="-c session_replication_role=replica") as connection:
+    with gateway.server.connect(options="-c session_replication_role=replica") as connection:
         connection.execute("""
             INSERT INTO t (v) VALUES ('old'); INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);
             INSERT INTO local (v) VALUES ('old'); INSERT INTO some_rows VALUES ('own', 1), ('shared', 1);
@@ -81,21 +81,19 @@ def write(connection: psycopg.Connection[tuple[Any, ...]], statement: str) -> No
 
 
 @pytest.mark.parametrize("lease", ["never had one", "lapsed", "revoked", "of a server that was restarted"])
-def test_without_a_lease_nobody_writes_shared_data_and_everybody_writes_own(
-    sides: tuple[Side, Side], lease: str
-) -> None:
-    side, _ = sides
-    fill(side)
+def test_without_a_lease_only_local_tables_are_writable(gateways: tuple[Side, Side], lease: str) -> None:
+    gateway, _ = gateways
+    fill(gateway)
     if lease != "never had one":
-        side.promote(1)
+        gateway.promote(1)
     if lease == "lapsed":
-        write_fence.grant(side.connection, 1, boot_time_s() - 0.02)
+        write_fence.grant(gateway.connection, 1, boot_time_s() - 0.02)
     elif lease == "revoked":
-        write_fence.revoke(side.connection)
+        write_fence.revoke(gateway.connection)
     elif lease == "of a server that was restarted":
-        side.server.stop()
-        side.server.start()
-    with client(side) as connection:
+        gateway.server.stop()
+        gateway.server.start()
+    with client(gateway) as connection:
         for statement in SHARED_WRITES:
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one") as refused:
                 write(connection, statement)
@@ -104,27 +102,27 @@ def test_without_a_lease_nobody_writes_shared_data_and_everybody_writes_own(
             write(connection, statement)
 
 
-def test_within_the_lease_everything_is_written(sides: tuple[Side, Side]) -> None:
-    side, _ = sides
-    fill(side)
-    side.promote(1)
-    with client(side) as connection:
+def test_all_writes_pass_within_the_lease(gateways: tuple[Side, Side]) -> None:
+    gateway, _ = gateways
+    fill(gateway)
+    gateway.promote(1)
+    with client(gateway) as connection:
         for statement in (*OWN_WRITES, *SHARED_WRITES):
             with connection.transaction(force_rollback=True):
                 write(connection, statement)
 
 
-def test_partitions_are_truncated_with_their_whole_table_only(sides: tuple[Side, Side]) -> None:
+def test_partitions_are_truncated_with_their_whole_table_only(gateways: tuple[Side, Side]) -> None:
     """PostgreSQL publishes no other TRUNCATE of them: the other gateway would keep the rows."""
-    side, _ = sides
-    side.promote(1)
-    with client(side) as connection:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway) as connection:
         connection.execute("""
             CREATE TABLE early (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
             ALTER TABLE part ATTACH PARTITION early FOR VALUES FROM (100) TO (200);
             ALTER TABLE part ADD FOREIGN KEY (id) REFERENCES bulk""")
-        write_fence.arm(side.connection, SCOPE)
+        write_fence.arm(gateway.connection, SCOPE)
         for partition in ("part_low", "ONLY part_low", "early", "early_low", "t, early_low"):
             for before in ("", "TRUNCATE part; INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);"):
                 with pytest.raises(errors.FeatureNotSupported, match="would not reach") as refused:
@@ -133,20 +131,20 @@ def test_partitions_are_truncated_with_their_whole_table_only(sides: tuple[Side,
         for whole in ("part", "part_low, part", "early_low, t, part", "bulk CASCADE"):
             connection.execute("INSERT INTO bulk VALUES (1), (100); INSERT INTO part VALUES (1), (100)")
             connection.execute(f"TRUNCATE {whole}".encode())
-            assert rows(side, "SELECT * FROM part") == []
+            assert rows(gateway, "SELECT * FROM part") == []
             connection.execute("DELETE FROM bulk")
 
 
-def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Side]) -> None:
+def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[Side, Side]) -> None:
     """So jobs remove what is old."""
-    side, _ = sides
-    side.promote(1)
-    with client(side) as connection:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway) as connection:
         connection.execute("""
             CREATE TABLE early (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
             ALTER TABLE part ATTACH PARTITION early FOR VALUES FROM (100) TO (200)""")
-        write_fence.arm(side.connection, SCOPE)
+        write_fence.arm(gateway.connection, SCOPE)
         connection.execute("INSERT INTO part VALUES (1), (100)")
         for whole, partition, truncated in (
             ("part", "part_low", "part_low"),
@@ -155,7 +153,7 @@ def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Sid
         ):
             connection.execute(f"ALTER TABLE {whole} DETACH PARTITION {partition}".encode())
             connection.execute(f"TRUNCATE {truncated}".encode())
-            assert rows(side, f"SELECT * FROM {truncated}") == []
+            assert rows(gateway, f"SELECT * FROM {truncated}") == []
 
 
 @pytest.mark.parametrize(
@@ -169,31 +167,31 @@ def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Sid
 )
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_what_was_begun_within_the_lease_is_not_committed_after_it(
-    sides: tuple[Side, Side], statement: str, end: str
+    gateways: tuple[Side, Side], statement: str, end: str
 ) -> None:
-    side, _ = sides
-    fill(side)
-    side.promote(1)
-    before = contents(side)
-    with client(side, autocommit=False) as late:
+    gateway, _ = gateways
+    fill(gateway)
+    gateway.promote(1)
+    before = contents(gateway)
+    with client(gateway, autocommit=False) as late:
         late.execute(statement.encode())
         if end == "lapsed":
-            assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
         else:
-            write_fence.revoke(side.connection)
+            write_fence.revoke(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert contents(side) == before
+    assert contents(gateway) == before
 
 
-def test_a_transaction_of_own_data_is_committed_after_the_lease(sides: tuple[Side, Side]) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side, autocommit=False) as late:
+def test_local_transaction_commits_after_the_lease(gateways: tuple[Side, Side]) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway, autocommit=False) as late:
         late.execute("INSERT INTO local (v) VALUES ('late')")
-        write_fence.revoke(side.connection)
+        write_fence.revoke(gateway.connection)
         late.commit()
-    assert rows(side, "SELECT v FROM local") == [("late",)]
+    assert rows(gateway, "SELECT v FROM local") == [("late",)]
 
 
 @pytest.mark.parametrize(
@@ -206,16 +204,16 @@ def test_a_transaction_of_own_data_is_committed_after_the_lease(sides: tuple[Sid
         "SET LOCAL search_path = pg_temp, public, pg_catalog",
     ],
 )
-def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(sides: tuple[Side, Side], trick: str) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side, autocommit=False) as late:
+def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(gateways: tuple[Side, Side], trick: str) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway, autocommit=False) as late:
         late.execute(trick.encode())
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert rows(side, "SELECT v FROM t") == []
+    assert rows(gateway, "SELECT v FROM t") == []
 
 
 AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
@@ -235,23 +233,23 @@ CHECKED_AT_ONCE = (
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked", "goes on"])
-def test_checks_that_a_client_wants_at_once_are_made_at_the_commit_too(sides: tuple[Side, Side], end: str) -> None:
-    side, _ = sides
+def test_immediate_constraints_do_not_skip_the_commit_check(gateways: tuple[Side, Side], end: str) -> None:
+    gateway, _ = gateways
     for statements in CHECKED_AT_ONCE:
-        side.promote(1)
-        with client(side, autocommit=False) as late:
+        gateway.promote(1)
+        with client(gateway, autocommit=False) as late:
             for statement in statements:
                 late.execute(statement.encode())
             if end == "lapsed":
-                assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
+                assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
             elif end == "revoked":
-                write_fence.revoke(side.connection)
+                write_fence.revoke(gateway.connection)
             if end == "goes on":
                 late.commit()
             else:
                 with pytest.raises(errors.ReadOnlySqlTransaction):
                     late.commit()
-    assert len(rows(side, "SELECT v FROM t")) == (len(CHECKED_AT_ONCE) if end == "goes on" else 0)
+    assert len(rows(gateway, "SELECT v FROM t")) == (len(CHECKED_AT_ONCE) if end == "goes on" else 0)
 
 
 @pytest.mark.parametrize(
@@ -262,79 +260,79 @@ def test_checks_that_a_client_wants_at_once_are_made_at_the_commit_too(sides: tu
         "DO $$ BEGIN INSERT INTO t (v) VALUES ('x'); COMMIT; INSERT INTO t (v) VALUES ('y'); END $$",
     ],
 )
-def test_a_check_that_is_in_doubt_at_the_commit_is_made_once(sides: tuple[Side, Side], statement: str) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side) as connection:
+def test_uncertain_commit_check_runs_once(gateways: tuple[Side, Side], statement: str) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway) as connection:
         connection.execute(statement.encode())
-    assert rows(side, "SELECT v FROM t ORDER BY 1") == [("x",), ("y",)]
-    write_fence.revoke(side.connection)
-    with client(side) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
+    assert rows(gateway, "SELECT v FROM t ORDER BY 1") == [("x",), ("y",)]
+    write_fence.revoke(gateway.connection)
+    with client(gateway) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(statement.encode())
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_not(
-    sides: tuple[Side, Side], end: str
+    gateways: tuple[Side, Side], end: str
 ) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side) as early, client(side, autocommit=False) as late:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway) as early, client(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
         for _ in range(20):
             early.execute("INSERT INTO t (v) VALUES ('early')")
         if end == "lapsed":
-            assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
         else:
-            write_fence.revoke(side.connection)
+            write_fence.revoke(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert rows(side, "SELECT DISTINCT v FROM t") == [("early",)]
+    assert rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
-def test_a_reading_of_an_earlier_term_counts_for_none(sides: tuple[Side, Side]) -> None:
+def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[Side, Side]) -> None:
     """A clean restart keeps it, and boot time may begin anew."""
-    side, _ = sides
-    side.promote(1)
-    with client(side) as early:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway) as early:
         early.execute("INSERT INTO t (v) VALUES ('early')")
-    assert rows(side, "SELECT last_value > 0 FROM hsmx_cluster.lease_seen") == [(True,)]
-    side.promote(2)
-    assert rows(side, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
+    assert rows(gateway, "SELECT last_value > 0 FROM hsmx_cluster.lease_seen") == [(True,)]
+    gateway.promote(2)
+    assert rows(gateway, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
 
 
-def test_a_transaction_may_be_made_read_only_after_it_wrote(sides: tuple[Side, Side]) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side, autocommit=False) as connection:
+def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[Side, Side]) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway, autocommit=False) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
         connection.execute("SET TRANSACTION READ ONLY")
         connection.commit()
-    assert rows(side, "SELECT v FROM t") == [("x",)]
+    assert rows(gateway, "SELECT v FROM t") == [("x",)]
 
 
-def test_commits_without_a_pause_end_with_the_lease(sides: tuple[Side, Side]) -> None:
-    side, _ = sides
+def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[Side, Side]) -> None:
+    gateway, _ = gateways
     until_s = boot_time_s() + 1
-    write_fence.grant(side.connection, 1, until_s)
+    write_fence.grant(gateway.connection, 1, until_s)
     began_s = []
-    with client(side) as connection, suppress(errors.ReadOnlySqlTransaction):
+    with client(gateway) as connection, suppress(errors.ReadOnlySqlTransaction):
         while not began_s or began_s[-1] < until_s + 60:
             began_s.append(boot_time_s())
             connection.execute("INSERT INTO t (v) VALUES ('x')")
-    assert len(rows(side, "SELECT v FROM t")) == len(began_s) - 1
+    assert len(rows(gateway, "SELECT v FROM t")) == len(began_s) - 1
     assert began_s[-2] <= until_s
 
 
 @pytest.mark.parametrize("step_s", [-3600, -1, 1, 3600])
-def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(sides: tuple[Side, Side], step_s: int) -> None:
-    side, _ = sides
-    side.promote(1)
-    with client(side, autocommit=False) as late:
+def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(gateways: tuple[Side, Side], step_s: int) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    with client(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
         # As if a commit within this lease had been at a time that the clock, stepped since, tells otherwise.
-        side.connection.execute(
+        gateway.connection.execute(
             "SELECT setval('hsmx_cluster.lease_seen', (date_part('epoch', clock_timestamp()) * 1000000)::int8 + 5000 "
             "- %s * 1000000::int8)",
             (step_s,),
@@ -344,36 +342,36 @@ def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(sides: tuple[Side, 
 
 
 @pytest.mark.parametrize("level", list(psycopg.IsolationLevel))
-def test_a_lease_ends_and_goes_on_whatever_a_transaction_saw_at_its_begin(
-    sides: tuple[Side, Side], level: psycopg.IsolationLevel
+def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
+    gateways: tuple[Side, Side], level: psycopg.IsolationLevel
 ) -> None:
-    side, _ = sides
-    side.promote(1, lease_s=0.3)
-    with client(side, autocommit=False) as early:
+    gateway, _ = gateways
+    gateway.promote(1, lease_s=0.3)
+    with client(gateway, autocommit=False) as early:
         early.isolation_level = level
         early.execute("SELECT * FROM t")
-        assert write_fence.renew(side.connection, 1, boot_time_s() + 1000)
+        assert write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
         time.sleep(0.3)
         early.execute("INSERT INTO t (v) VALUES ('within')")
         early.commit()
         early.execute("SELECT * FROM t")
-        write_fence.revoke(side.connection)
+        write_fence.revoke(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             early.execute("INSERT INTO t (v) VALUES ('late')")
-    assert rows(side, "SELECT v FROM t") == [("within",)]
+    assert rows(gateway, "SELECT v FROM t") == [("within",)]
 
 
-def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(sides: tuple[Side, Side]) -> None:
-    side, _ = sides
-    side.promote(1)
-    assert write_fence.renew(side.connection, 1, boot_time_s() + 1000)
-    side.close()
-    side.server.stop()
-    side.server.start()
-    side.connect()
-    assert not write_fence.renew(side.connection, 1, boot_time_s() + 1000)
-    side.promote(1)
-    assert rows(side, "SELECT hsmx_cluster.writable()") == [(True,)]
+def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(gateways: tuple[Side, Side]) -> None:
+    gateway, _ = gateways
+    gateway.promote(1)
+    assert write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
+    gateway.close()
+    gateway.server.stop()
+    gateway.server.start()
+    gateway.connect()
+    assert not write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
+    gateway.promote(1)
+    assert rows(gateway, "SELECT hsmx_cluster.writable()") == [(True,)]
 
 
 @pytest.mark.parametrize(
@@ -385,26 +383,26 @@ def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(sides: tuple[Side
     ],
 )
 def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_after_it(
-    sides: tuple[Side, Side], statement: str
+    gateways: tuple[Side, Side], statement: str
 ) -> None:
-    side, _ = sides
-    side.connection.execute("ALTER SYSTEM SET max_prepared_transactions = 2")
-    side.close()
-    side.server.stop()
-    side.server.start()
-    side.connect()
-    side.promote(1)
-    with client(side, autocommit=False) as late:
+    gateway, _ = gateways
+    gateway.connection.execute("ALTER SYSTEM SET max_prepared_transactions = 2")
+    gateway.close()
+    gateway.server.stop()
+    gateway.server.start()
+    gateway.connect()
+    gateway.promote(1)
+    with client(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
         with pytest.raises(errors.FeatureNotSupported):
             late.execute(statement.encode())
-    assert rows(side, "SELECT gid FROM pg_prepared_xacts") == []
+    assert rows(gateway, "SELECT gid FROM pg_prepared_xacts") == []
 
 
 def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_rolled_back(
-    sides: tuple[Side, Side],
+    gateways: tuple[Side, Side],
 ) -> None:
-    a = sides[0]
+    a = gateways[0]
     a.promote(1)
     left = b"SELECT count(*) FROM hsmx_cluster.commit_check WHERE xmin = pg_current_xact_id()::xid"
     with a.server.connect(autocommit=False) as late:
@@ -434,15 +432,15 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
         "CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean LANGUAGE sql AS 'SELECT true'",
     ],
 )
-def test_a_plain_user_has_no_hand_on_lease_and_guard(sides: tuple[Side, Side], statement: str) -> None:
-    with client(sides[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
+def test_plain_user_cannot_change_lease_or_fence(gateways: tuple[Side, Side], statement: str) -> None:
+    with client(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
         connection.execute(statement.encode())
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_nobody_gets_more_rights_by_a_guard_of_his_own(sides: tuple[Side, Side], role: str) -> None:
+def test_user_defined_fence_trigger_grants_no_privileges(gateways: tuple[Side, Side], role: str) -> None:
     """The guard's condition is an argument of its trigger, and who has a table chooses it."""
-    a = sides[0]
+    a = gateways[0]
     a.promote(1)
     with a.server.connect() as connection:
         connection.execute(f"SET SESSION AUTHORIZATION {role}".encode())
@@ -457,9 +455,9 @@ def test_nobody_gets_more_rights_by_a_guard_of_his_own(sides: tuple[Side, Side],
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_nobody_makes_the_check_at_the_commit_read_a_row_of_his_own(sides: tuple[Side, Side], role: str) -> None:
+def test_user_cannot_forge_a_row_for_the_commit_check(gateways: tuple[Side, Side], role: str) -> None:
     """What it compares would be cast to a number by a function of that role, with our rights."""
-    a = sides[0]
+    a = gateways[0]
     a.promote(1)
     with a.server.connect() as connection:
         connection.execute(f"SET SESSION AUTHORIZATION {role}".encode())
@@ -478,17 +476,17 @@ def test_nobody_makes_the_check_at_the_commit_read_a_row_of_his_own(sides: tuple
         assert connection.execute("SELECT role FROM seen WHERE role <> session_user").fetchall() == []
 
 
-def test_a_guard_that_is_as_it_should_be_is_not_made_again(sides: tuple[Side, Side]) -> None:
+def test_intact_fence_trigger_is_not_recreated(gateways: tuple[Side, Side]) -> None:
     """Each set-up made all anew, and waited for the longest reader of a shared table."""
-    a = sides[0]
+    a = gateways[0]
     a.connection.execute("SET lock_timeout = '50ms'")
     with a.server.connect(autocommit=False) as reader:
         reader.execute("LOCK t, part, part_low, some_rows, some_columns IN ACCESS SHARE MODE")
         write_fence.arm(a.connection, SCOPE)
 
 
-def test_a_guard_that_is_not_as_it_should_be_is_made_again(sides: tuple[Side, Side]) -> None:
-    a = sides[0]
+def test_altered_fence_trigger_is_recreated(gateways: tuple[Side, Side]) -> None:
+    a = gateways[0]
     armed = rows(a, TRIGGERS)
     assert len(armed) > 5
     a.connection.execute("""

@@ -37,7 +37,7 @@ MISSING = {
     "field": "",
     "blocking": True,
 }
-TOLD: dict[str, Any] = {
+PEER_INFO: dict[str, Any] = {
     "port": 5432,
     "database": "hsmx",
     "version": 150012,
@@ -55,7 +55,7 @@ def stream(errors: int = 0, pid: int | None = 7, enabled: bool = True) -> dict[s
 # -- a worker that has stopped ---------------------------------------------------------------------------------------
 
 
-def test_errors_that_rise_again_and_again_are_a_stopped_worker() -> None:
+def test_rising_error_count_means_a_stalled_apply_worker() -> None:
     watch = ApplyWorkerMonitor()
     assert [watch.observe([stream(errors)], at, True) for at, errors in enumerate((3, 5, 9, 12))] == [
         False,
@@ -68,14 +68,14 @@ def test_errors_that_rise_again_and_again_are_a_stopped_worker() -> None:
     assert not watch.stopped
 
 
-def test_one_error_is_a_lost_connection() -> None:
+def test_single_error_is_not_a_stall() -> None:
     watch = ApplyWorkerMonitor()
     for at, errors in enumerate((0, 1, 1, 1, 1, 2, 2)):
         watch.observe([stream(errors)], at, True)
         assert not watch.stopped
 
 
-def test_a_worker_that_does_not_come_back() -> None:
+def test_missing_apply_worker_counts_as_stalled_after_a_delay() -> None:
     watch = ApplyWorkerMonitor()
     watch.observe([stream()], 0, True)
     watch.observe([stream(pid=None)], MISSING_WORKER_DELAY_S - 0.5, True)
@@ -86,14 +86,14 @@ def test_a_worker_that_does_not_come_back() -> None:
 
 
 @pytest.mark.parametrize("expected", [False, True])
-def test_nothing_is_expected_of_a_worker_while_the_other_gateway_is_gone(expected: bool) -> None:
+def test_apply_worker_is_not_monitored_while_the_peer_is_absent(expected: bool) -> None:
     watch = ApplyWorkerMonitor()
     for at in range(10):
         watch.observe([stream(errors=at, pid=None)], at, expected)
     assert watch.stopped is expected
 
 
-def test_a_subscription_that_is_disabled_has_no_worker() -> None:
+def test_disabled_subscription_is_not_a_stall() -> None:
     watch = ApplyWorkerMonitor()
     for at in range(10):
         watch.observe([stream(pid=None, enabled=False)], at, True)
@@ -103,7 +103,7 @@ def test_a_subscription_that_is_disabled_has_no_worker() -> None:
 # -- alarms ----------------------------------------------------------------------------------------------------------
 
 
-class Replicator(FakeWorker):
+class FakeReplicator(FakeWorker):
     """A replicator that shows what a test wants."""
 
     shared = True
@@ -124,7 +124,7 @@ class Replicator(FakeWorker):
             self.checks = {**self.checks, "number": self.checks["number"] + 1}
             return {"number": self.checks["number"]}
         if verb == "facts":
-            return {key: TOLD[key] for key in ("port", "database", "version", "system", "certificate")}
+            return {key: PEER_INFO[key] for key in ("port", "database", "version", "system", "certificate")}
         server = {"synchronous_standby": "", "directory": self.directory}
         return {"checks": self.checks, "following": self.following, "streams": self.streams, **server}
 
@@ -139,11 +139,11 @@ class Gateway:
         (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
         self.now = 1000.0
         self.role = "passive"
-        self.told = dict(TOLD)
+        self.told = dict(PEER_INFO)
         self.firmware = {"own": "5.9", "peer": "5.10"}
         self.sent: list[tuple[str, dict[str, Any]]] = []
         self.recorded: list[tuple[str, str]] = []
-        self.link = Replicator()
+        self.replicator = FakeReplicator()
         for module in (manager, alarms):
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now)
         peer = SimpleNamespace(node_id="b" * 32, name="gw-a")
@@ -172,9 +172,9 @@ class Gateway:
             peer=lambda: SimpleNamespace(firmware=self.firmware["peer"]),
         )
         rpc: Any = SimpleNamespace(send=self.send_to_peer)
-        link: Any = self.link
-        self.side = ReplicationManager(cluster, self.config, store, heartbeat, rpc, link)
-        self.side.set_up()
+        replicator: Any = self.replicator
+        self.replication = ReplicationManager(cluster, self.config, store, heartbeat, rpc, replicator)
+        self.replication.set_up()
 
     def send_to_peer(self, request: PeerRequest[Any], timeout_s: float | None = None) -> Any:
         self.sent.append((request.wire_name, request.to_json()))
@@ -184,16 +184,16 @@ class Gateway:
 
     def receive(self, wire_name: str, **arguments: Any) -> Any:
         """Answer a request of the other gateway."""
-        dispatcher = Dispatcher(PeerRequest, self.side)
+        dispatcher = Dispatcher(PeerRequest, self.replication)
         return dispatcher.dispatch(dispatcher.read(wire_name, arguments))
 
     def poll(self, seconds: int = 1) -> None:
         for _ in range(seconds):
             self.now += 1
-            self.side.poll()
+            self.replication.poll()
 
     def alarms(self) -> dict[str, dict[str, Any]]:
-        return {alarm["key"]: alarm for alarm in self.side.alarm_status()}
+        return {alarm["key"]: alarm for alarm in self.replication.alarm_status()}
 
 
 @pytest.fixture
@@ -201,54 +201,59 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
     return Gateway(tmp_path, monkeypatch)
 
 
-def test_all_in_order_is_no_alarm(gateway: Gateway) -> None:
+def test_healthy_replication_raises_no_alarm(gateway: Gateway) -> None:
     gateway.poll(10)
-    assert gateway.side.check() == "OK"
-    assert gateway.side.sync_with_peer() == "OK"
+    assert gateway.replication.check() == "OK"
+    assert gateway.replication.sync_with_peer() == "OK"
     gateway.poll()
     assert gateway.alarms() == {}
     assert gateway.recorded == []
 
 
-def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gateway: Gateway) -> None:
+def test_stalled_worker_triggers_a_check_and_an_alarm_with_the_cause(gateway: Gateway) -> None:
     gateway.poll()
-    before = gateway.link.verbs().count("check")
+    before = gateway.replicator.verbs().count("check")
     for errors in (4, 8):
-        gateway.link.streams = [stream(errors)]
+        gateway.replicator.streams = [stream(errors)]
         gateway.poll()
-    assert gateway.link.verbs().count("check") == before + 1
+    assert gateway.replicator.verbs().count("check") == before + 1
     alarm = gateway.alarms()["apply_stopped"]
     assert alarm["severity"] == "critical"
     assert "gw-b cannot store the changes from gw-a" in alarm["text"]
-    gateway.link.checks |= {"findings": [MISSING], "failure": "logical replication target relation is missing"}
-    gateway.link.streams = [stream(12)]
+    gateway.replicator.checks |= {"findings": [MISSING], "failure": "logical replication target relation is missing"}
+    gateway.replicator.streams = [stream(12)]
     gateway.poll()
     alarm = gateway.alarms()["apply_stopped"]
     assert "no column colour" in alarm["text"]
     assert "PostgreSQL reports: logical replication" in alarm["text"]
     assert alarm["remedy"] == MISSING["remedy"]
-    gateway.link.checks |= {"findings": []}
+    gateway.replicator.checks |= {"findings": []}
     gateway.poll(int(RECOVERY_DELAY_S) + 1)
     assert gateway.alarms() == {}
     assert gateway.recorded.count(("alarm_apply_stopped", "critical")) == 1
     assert gateway.recorded.count(("alarm_apply_stopped", "info")) == 1
 
 
-def test_a_worker_that_is_gone_is_no_difference_of_tables(gateway: Gateway) -> None:
-    gateway.link.checks["findings"] = [{**MISSING, "key": "table_identity"}]
-    gateway.link.streams = [stream(pid=None)]
+def test_alarm_for_a_missing_worker_blames_no_table(gateway: Gateway) -> None:
+    gateway.replicator.checks["findings"] = [{**MISSING, "key": "table_identity"}]
+    gateway.replicator.streams = [stream(pid=None)]
     gateway.poll(int(MISSING_WORKER_DELAY_S) + 1)
     alarm = gateway.alarms()["apply_stopped"]
     assert "receives no changes from gw-a" in alarm["text"]
     assert "PostgreSQL is running on gw-a" in alarm["remedy"]
 
 
-def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> None:
-    gateway.link.following = {"under_way": False, "error": MISSING["text"], "remedy": MISSING["remedy"], "step": ""}
+def test_failure_to_start_replication_raises_an_alarm_with_the_cause(gateway: Gateway) -> None:
+    gateway.replicator.following = {
+        "under_way": False,
+        "error": MISSING["text"],
+        "remedy": MISSING["remedy"],
+        "step": "",
+    }
     gateway.poll()
     assert "not_following" not in gateway.alarms()
     for at in range(int(FOLLOW_ALARM_DELAY_S) + 1):  # it tries again and again
-        gateway.link.following["under_way"] = bool(at % 2)
+        gateway.replicator.following["under_way"] = bool(at % 2)
         gateway.poll()
     alarm = gateway.alarms()["not_following"]
     assert MISSING["text"] in alarm["text"]
@@ -257,25 +262,25 @@ def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> Non
     gateway.poll()
     assert gateway.alarms() == {}, "it has taken over: it follows nobody"
     gateway.role = "passive"
-    gateway.link.following = {"under_way": False, "error": "", "step": ""}
+    gateway.replicator.following = {"under_way": False, "error": "", "step": ""}
     gateway.poll()
     assert gateway.alarms() == {}
 
 
-def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
-    gateway.link.checks["findings"] = [
+def test_findings_with_the_same_key_share_one_alarm(gateway: Gateway) -> None:
+    gateway.replicator.checks["findings"] = [
         {"key": "table_identity", "text": f"{name} has no key.", "remedy": "Add one.", "blocking": blocking}
         for name, blocking in (("a", False), ("b", True))
     ]
-    assert gateway.side.check() == "findings: 2"
+    assert gateway.replication.check() == "findings: 2"
     gateway.poll()
     alarm = gateway.alarms()["table_identity"]
     assert alarm["text"] == "gw-b: a has no key. Similar findings: 1."
     assert alarm["severity"] == "critical"
 
 
-def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gateway) -> None:
-    gateway.link.checks["findings"] = [MISSING]
+def test_schema_findings_raise_alarms_only_on_the_passive_gateway(gateway: Gateway) -> None:
+    gateway.replicator.checks["findings"] = [MISSING]
     gateway.poll()
     assert MISSING["key"] in gateway.alarms()
     gateway.role = "active"
@@ -283,20 +288,20 @@ def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gate
     assert gateway.alarms() == {}
 
 
-def test_tables_that_were_made_are_published_and_guarded(gateway: Gateway) -> None:
-    gateway.link.checks |= {"renew": True, "done": ["Write protection was restored on public.part_2"]}
-    before = gateway.link.verbs().count("configure")
-    assert gateway.side.check() == "Write protection was restored on public.part_2"
-    verb, arguments = gateway.link.asked[-1]
+def test_check_that_asks_for_renewal_reconfigures_the_replicator(gateway: Gateway) -> None:
+    gateway.replicator.checks |= {"renew": True, "done": ["Write protection was restored on public.part_2"]}
+    before = gateway.replicator.verbs().count("configure")
+    assert gateway.replication.check() == "Write protection was restored on public.part_2"
+    verb, arguments = gateway.replicator.asked[-1]
     assert verb == "configure"
-    assert gateway.link.verbs().count("configure") == before + 1
+    assert gateway.replicator.verbs().count("configure") == before + 1
     assert arguments["keep_lease"] is True, "whoever may write at this moment may go on"
 
 
-def test_a_check_that_failed_is_the_jobs_result(gateway: Gateway) -> None:
-    gateway.link.checks["error"] = "PostgreSQL has gone"
+def test_failed_check_fails_the_job(gateway: Gateway) -> None:
+    gateway.replicator.checks["error"] = "PostgreSQL has gone"
     with pytest.raises(RequestRefused, match="has gone"):
-        gateway.side.check()
+        gateway.replication.check()
 
 
 @pytest.mark.parametrize(
@@ -307,14 +312,14 @@ def test_a_check_that_failed_is_the_jobs_result(gateway: Gateway) -> None:
         ("5.9", "5.9", "Both gateways run firmware 5.9."),
     ],
 )
-def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
+def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, peer: str, says: str
 ) -> None:
     gateway = Gateway(tmp_path, monkeypatch)
     gateway.config.firmware_version = own
     gateway.firmware["peer"] = peer
     gateway.told["scope"] = {**SCOPE.digests(), "public.bill": "1" * 12}
-    gateway.side.sync_with_peer()
+    gateway.replication.sync_with_peer()
     gateway.poll()
     alarm = gateway.alarms()["scopes_differ"]
     assert "only gw-a shares bill" in alarm["text"]
@@ -322,71 +327,71 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     assert gateway.receive("data_facts")["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
     gateway.poll(int(PEER_INFO_INTERVAL_S))
-    gateway.side.sync_with_peer()
+    gateway.replication.sync_with_peer()
     gateway.poll()
     assert gateway.alarms() == {}
 
 
-def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gateway: Gateway) -> None:
-    told = {"key": "apply_stopped", "severity": "critical", "text": "It fell behind.", "remedy": "x"}
-    gateway.told["alarms"] = [told]
-    gateway.side.sync_with_peer()
+def test_peer_alarms_are_shown_but_not_sent_back(gateway: Gateway) -> None:
+    peer_alarm = {"key": "apply_stopped", "severity": "critical", "text": "It fell behind.", "remedy": "x"}
+    gateway.told["alarms"] = [peer_alarm]
+    gateway.replication.sync_with_peer()
     gateway.poll()
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
     assert gateway.receive("data_facts")["alarms"] == []
     gateway.told = {}
     gateway.now += PEER_INFO_INTERVAL_S
-    assert gateway.side.sync_with_peer() == "It did not answer."
+    assert gateway.replication.sync_with_peer() == "It did not answer."
     gateway.poll()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"
 
 
-def test_an_alarm_is_told_to_the_other_gateway_at_once_and_once(gateway: Gateway) -> None:
-    gateway.side.sync_with_peer()
-    gateway.link.checks["findings"] = [MISSING]
+def test_new_alarm_is_sent_to_the_peer_immediately_and_only_once(gateway: Gateway) -> None:
+    gateway.replication.sync_with_peer()
+    gateway.replicator.checks["findings"] = [MISSING]
     gateway.poll()
     for _ in range(3):
-        gateway.side.sync_with_peer()
-    (told,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
-    assert [alarm["key"] for alarm in told] == [MISSING["key"]]
-    gateway.receive("data_alarms", alarms=told)
+        gateway.replication.sync_with_peer()
+    (sent_alarms,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
+    assert [alarm["key"] for alarm in sent_alarms] == [MISSING["key"]]
+    gateway.receive("data_alarms", alarms=sent_alarms)
     gateway.poll()
     assert "gw-a reports:" in gateway.alarms()[f"peer_{MISSING['key']}"]["text"]
     with pytest.raises(RequestRefused):
         gateway.receive("data_alarms", alarms=7)
 
 
-def test_a_reason_that_changes_while_the_worker_stands_is_looked_for(gateway: Gateway) -> None:
-    before = gateway.link.verbs().count("check")
+def test_checks_repeat_while_the_apply_worker_is_stalled(gateway: Gateway) -> None:
+    before = gateway.replicator.verbs().count("check")
     for errors in range(0, 4 * 12, 4):
-        gateway.link.streams = [stream(errors)]
+        gateway.replicator.streams = [stream(errors)]
         gateway.poll()
-    assert gateway.link.verbs().count("check") - before >= 3
+    assert gateway.replicator.verbs().count("check") - before >= 3
 
 
-def test_what_is_told_can_be_read_by_the_other_gateway(gateway: Gateway) -> None:
-    gateway.link.checks["findings"] = [MISSING]
+def test_database_info_is_readable_by_the_peer(gateway: Gateway) -> None:
+    gateway.replicator.checks["findings"] = [MISSING]
     gateway.poll()
-    facts = GetDatabaseInfo().read_reply(json.loads(json.dumps(gateway.receive("data_facts"))))
-    assert facts["scope"] == SCOPE.digests()
-    assert facts["alarms"] == [{**{key: MISSING[key] for key in ("key", "text", "remedy")}, "severity": "critical"}]
+    info = GetDatabaseInfo().read_reply(json.loads(json.dumps(gateway.receive("data_facts"))))
+    assert info["scope"] == SCOPE.digests()
+    assert info["alarms"] == [{**{key: MISSING[key] for key in ("key", "text", "remedy")}, "severity": "critical"}]
 
 
 def test_a_full_disk_is_named_although_the_database_no_longer_answers(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    gateway.link.directory = "/data"
+    gateway.replicator.directory = "/data"
     gateway.poll()
-    gateway.link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
+    gateway.replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     monkeypatch.setattr(shutil, "disk_usage", {"/data": SimpleNamespace(free=0, total=10**10)}.get)
     with pytest.raises(RequestRefused):
         gateway.poll()
     assert "Only 0 MB are free" in gateway.alarms()["database_disk"]["text"]
 
 
-def test_a_database_that_does_not_answer_is_an_alarm_if_that_lasts(gateway: Gateway) -> None:
+def test_unresponsive_database_raises_an_alarm_after_a_delay(gateway: Gateway) -> None:
     gateway.poll()
-    gateway.link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
+    gateway.replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     for at in range(int(PROBLEM_ALARM_DELAY_S) + 1):
         assert "data_problem" not in gateway.alarms(), at
         with pytest.raises(RequestRefused):
@@ -394,16 +399,16 @@ def test_a_database_that_does_not_answer_is_an_alarm_if_that_lasts(gateway: Gate
     alarm = gateway.alarms()["data_problem"]
     assert "PostgreSQL does not answer" in alarm["text"]
     assert alarm["remedy"] == "Start it."
-    gateway.link.refusal = None
+    gateway.replicator.refusal = None
     gateway.poll()
     assert gateway.alarms() == {}
 
 
-def test_a_server_that_was_replaced_is_taken_over_into_the_set_up(gateway: Gateway) -> None:
+def test_replaced_peer_server_updates_the_configuration(gateway: Gateway) -> None:
     gateway.told |= {"system": "8", "certificate": "new"}
-    gateway.side.sync_with_peer()
-    gateway.side.set_up()
-    _verb, arguments = [one for one in gateway.link.asked if one[0] == "configure"][-1]
+    gateway.replication.sync_with_peer()
+    gateway.replication.set_up()
+    _verb, arguments = [request for request in gateway.replicator.asked if request[0] == "configure"][-1]
     assert (arguments["setup"]["peer"]["system"], arguments["setup"]["peer"]["certificate"]) == ("8", "new")
 
 
@@ -412,17 +417,17 @@ _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.none
 
 @given(
     st.dictionaries(
-        st.sampled_from(list(TOLD)),
+        st.sampled_from(list(PEER_INFO)),
         _JUNK
         | st.dictionaries(st.text(), st.text() | st.none())
         | st.lists(st.dictionaries(st.sampled_from(["key", "severity", "text", "remedy"]), _JUNK, min_size=4)),
     )
 )
-def test_hostile_facts_are_refused_or_harmless(changes: dict[str, Any]) -> None:
+def test_malformed_database_info_is_refused_or_sanitised(changes: dict[str, Any]) -> None:
     try:
-        facts = GetDatabaseInfo().read_reply({**TOLD, **changes})
+        info = GetDatabaseInfo().read_reply({**PEER_INFO, **changes})
     except ValueError:
         return
-    assert all(alarm["severity"] in ("critical", "warning") for alarm in facts["alarms"])
-    assert all(text.isprintable() for alarm in facts["alarms"] for text in alarm.values())
-    assert all(isinstance(text, str) for pair in facts["scope"].items() for text in pair)
+    assert all(alarm["severity"] in ("critical", "warning") for alarm in info["alarms"])
+    assert all(text.isprintable() for alarm in info["alarms"] for text in alarm.values())
+    assert all(isinstance(text, str) for pair in info["scope"].items() for text in pair)

@@ -79,7 +79,7 @@ class Model:
     behind_s=st.floats(0, 20),
     told_every=st.integers(1, 10),
 )
-def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_time(
+def test_throttle_lets_a_follower_at_half_speed_catch_up_in_time(
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
     """In twice the time that it would take if nobody wrote, and some seconds."""
@@ -92,7 +92,7 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
     model.until_caught_up(CATCH_UP_TARGET_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
 
-def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
+def test_follower_never_catches_up_without_the_throttle() -> None:
     """What the model is for."""
     model = Model(clients=4, each_s=0.0015, applies=1600, behind=3000)
     model.throttle.update = lambda *_: 0  # type: ignore[method-assign]
@@ -102,24 +102,24 @@ def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
 
 
 @given(clients=st.integers(1, 16), each_s=st.floats(0.001, 0.05), behind=st.floats(0, 100_000))
-def test_nobody_is_slowed_where_it_catches_up_anyway(clients: int, each_s: float, behind: float) -> None:
+def test_throttle_stays_off_if_the_follower_catches_up_anyway(clients: int, each_s: float, behind: float) -> None:
     model = Model(clients, each_s, 0, behind)
     model.applies = model.rate(0) + behind / (CATCH_UP_TARGET_S - 1)
     model.until_caught_up(CATCH_UP_TARGET_S + 1)
     assert set(model.delays) == {0}
 
 
-def test_the_throttle_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() -> None:
+def test_throttle_ends_when_the_follower_is_caught_up_synchronous_or_absent() -> None:
     for applied in (2500, 2000, None):
         throttle = WriteThrottle()
-        for look in range(20):
-            throttle.update(look * LOOK_INTERVAL_S, 2000, 500)
+        for step in range(20):
+            throttle.update(step * LOOK_INTERVAL_S, 2000, 500)
         assert throttle.ms == MAX_DELAY_MS
         assert throttle.update(4, 2500, applied) == 0
         assert throttle.update(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
 
 
-def test_a_gateway_that_stands_still_is_waited_for_no_longer_until_it_goes_on() -> None:
+def test_throttle_gives_up_on_a_stalled_follower_until_it_moves_again() -> None:
     throttle = WriteThrottle()
     at = 0.0
     while at < THROTTLE_TIMEOUT_S:

@@ -10,7 +10,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
-from .test_manager import LOOK, Replicator
+from .test_manager import REPORT, FakeReplicator
 from .test_manager_set_up import manager_of
 
 
@@ -24,11 +24,11 @@ from .test_manager_set_up import manager_of
         (Condition.LOST, True, False),
     ],
 )
-def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
+def test_restored_database_is_healthy_only_if_the_peer_has_lost_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition, peer_lost_rows: bool, healthy: bool
 ) -> None:
-    manager = manager_of(tmp_path, Replicator())
-    monkeypatch.setitem(LOOK, "condition", condition.value)
+    manager = manager_of(tmp_path, FakeReplicator())
+    monkeypatch.setitem(REPORT, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
         manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
@@ -37,10 +37,10 @@ def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
 
 
 @pytest.mark.parametrize("condition", [Condition.SOUND, Condition.UNAVAILABLE])
-def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
+def test_failed_report_is_unhealthy_only_if_the_database_is_unavailable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition
 ) -> None:
-    replicator = Replicator()
+    replicator = FakeReplicator()
     manager = manager_of(tmp_path, replicator)
 
     def ask(verb: str, *_: object) -> dict[str, str]:
@@ -54,8 +54,8 @@ def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
     assert manager.is_healthy() is (condition is Condition.SOUND)
 
 
-def test_the_census_ends_with_the_membership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    manager = manager_of(tmp_path, Replicator())
+def test_census_file_is_deleted_on_leaving_the_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    manager = manager_of(tmp_path, FakeReplicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
     monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)
     manager.set_up()

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.sentence import Sentence, keys_in
 FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
 
 
-def test_a_server_that_is_not_running(tmp_path: Path) -> None:
+def test_stopped_server_is_reported_as_not_running(tmp_path: Path) -> None:
     with pytest.raises(DatabaseFailure) as caught:
         connect(f"host={tmp_path}")
     assert caught.value.message.startswith("PostgreSQL cannot be reached: the server is not running or not listening")
@@ -30,7 +30,7 @@ def test_a_server_that_is_not_running(tmp_path: Path) -> None:
         (psycopg.errors.DiskFull("could not extend file"), ". PostgreSQL reports: could not extend file."),
     ],
 )
-def test_the_cause_is_named(error: psycopg.Error, text: str) -> None:
+def test_connection_error_names_its_cause(error: psycopg.Error, text: str) -> None:
     with pytest.raises(DatabaseFailure) as caught, failures(Sentence("It failed")):
         raise error
     assert caught.value.message == f"It failed{text}"

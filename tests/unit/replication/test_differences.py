@@ -38,7 +38,7 @@ def monitor_of(cluster):
     return DifferenceMonitor(cluster, cluster.state_dir)
 
 
-def ended(*tables, repaired=None):
+def finished_comparison(*tables, repaired=None):
     return {
         "mode": "scheduled",
         "ended_at": "2020-01-01T00:00:00+00:00",
@@ -74,8 +74,8 @@ def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor
     assert list(monitor.proofs()) == []
 
 
-def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster, monitor):
-    monitor.observe(ended(DIFFERENT))
+def test_difference_raises_an_alarm_and_fails_the_proof_across_a_restart(cluster, monitor):
+    monitor.observe(finished_comparison(DIFFERENT))
     restarted = monitor_of(cluster)
     assert alarms(restarted) == ["data_differs"]
     assert [(proof.holds, "voucher" in proof.text) for proof in restarted.proofs()] == [(False, True)]
@@ -84,41 +84,41 @@ def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster
 @pytest.mark.parametrize(
     ("state", "lasts"),
     [
-        (lambda: ended(), True),
-        (lambda: ended(UNREADABLE), True),
-        (lambda: ended(TableResult("voucher", unsettled=1)), True),
-        (lambda: ended(DIFFERENT, repaired={"tables": ["voucher"]}), True),
-        (lambda: ended(UNREADABLE, repaired={"tables": ["voucher"]}), False),
-        (lambda: ended(EQUAL), False),
-        (lambda: ended(TableResult("room")), False),
+        (lambda: finished_comparison(), True),
+        (lambda: finished_comparison(UNREADABLE), True),
+        (lambda: finished_comparison(TableResult("voucher", unsettled=1)), True),
+        (lambda: finished_comparison(DIFFERENT, repaired={"tables": ["voucher"]}), True),
+        (lambda: finished_comparison(UNREADABLE, repaired={"tables": ["voucher"]}), False),
+        (lambda: finished_comparison(EQUAL), False),
+        (lambda: finished_comparison(TableResult("room")), False),
     ],
 )
-def test_a_difference_lasts_until_it_is_repaired_or_seen_gone(monitor, state, lasts):
-    monitor.observe(ended(DIFFERENT))
+def test_difference_lasts_until_a_repair_or_an_equal_comparison(monitor, state, lasts):
+    monitor.observe(finished_comparison(DIFFERENT))
     monitor.observe(state())
     assert alarms(monitor) == (["data_differs"] if lasts else [])
 
 
 def test_an_older_report_changes_nothing(monitor):
-    older = ended(DIFFERENT)
-    monitor.observe(ended(EQUAL))
+    older = finished_comparison(DIFFERENT)
+    monitor.observe(finished_comparison(EQUAL))
     monitor.observe(older)
     assert alarms(monitor) == []
 
 
-def test_the_other_gateway_takes_newer_findings_only(monitor, tmp_path):
+def test_merge_adopts_only_newer_findings(monitor, tmp_path):
     other = monitor_of(cluster_in(tmp_path / "other", "active"))
-    monitor.observe(ended(DIFFERENT))
+    monitor.observe(finished_comparison(DIFFERENT))
     other.merge(monitor.findings)
     assert alarms(other) == ["data_differs"]
-    other.observe(ended(EQUAL))
+    other.observe(finished_comparison(EQUAL))
     other.merge(monitor.findings)
     monitor.merge(other.findings)
     assert alarms(monitor) == alarms(other) == []
 
 
-def test_a_gateway_that_joins_again_brings_no_difference(cluster, monitor):
-    monitor.observe(ended(DIFFERENT))
+def test_findings_are_cleared_when_a_gateway_joins_again(cluster, monitor):
+    monitor.observe(finished_comparison(DIFFERENT))
     node = cluster.nodes.pop()
     monitor.maintain()
     cluster.nodes.append(node)
@@ -126,19 +126,19 @@ def test_a_gateway_that_joins_again_brings_no_difference(cluster, monitor):
 
 
 def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(monitor):
-    for state in (ended(), ended(UNREADABLE), ended()):
+    for state in (finished_comparison(), finished_comparison(UNREADABLE), finished_comparison()):
         assert alarms(monitor) == []
         monitor.observe(state)
     assert alarms(monitor) == ["data_unverified"]
     assert due_after(monitor, RETRY_INTERVAL_S + 60)
-    monitor.observe(ended(EQUAL))
+    monitor.observe(finished_comparison(EQUAL))
     assert alarms(monitor) == []
 
 
 def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restart(cluster, monitor):
     assert not due_after(monitor, START_DELAY_S - 1)
     assert due_after(monitor, START_DELAY_S + 1)
-    monitor.observe(ended(EQUAL))
+    monitor.observe(finished_comparison(EQUAL))
     for agent in (monitor, monitor_of(cluster)):
         assert not due_after(agent, COMPARE_INTERVAL_S - 600)
         assert due_after(agent, COMPARE_INTERVAL_S + 600)
@@ -146,8 +146,8 @@ def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restar
 
 
 @pytest.mark.parametrize(("hours_left", "due"), [(-1, True), (5, False), (24 * 365, True)])
-def test_a_reboot_or_a_clock_that_went_back_does_not_put_the_comparison_off(cluster, monitor, hours_left, due):
-    monitor.observe(ended(EQUAL))
+def test_reboot_or_clock_step_does_not_postpone_the_comparison(cluster, monitor, hours_left, due):
+    monitor.observe(finished_comparison(EQUAL))
     path = cluster.state_dir / differences.FILE_NAME
     saved = json.loads(path.read_text())
     saved["due"] |= {"boot_id": "former", "wall": (datetime.now(UTC) + timedelta(hours=hours_left)).isoformat()}
@@ -156,7 +156,7 @@ def test_a_reboot_or_a_clock_that_went_back_does_not_put_the_comparison_off(clus
 
 
 def test_a_known_difference_is_checked_once_after_a_resync(monitor):
-    monitor.observe(ended(DIFFERENT) | {"ended_s": boot_time_s() - 1})
+    monitor.observe(finished_comparison(DIFFERENT) | {"ended_s": boot_time_s() - 1})
     assert due_after(monitor, RECHECK_DELAY_S + 1)
     monitor.note_start(boot_time_s() + RECHECK_DELAY_S + 1)
     assert not monitor.is_due(True, boot_time_s() + START_DELAY_S + 1)

@@ -26,7 +26,7 @@ FAILED = ["copy_begun", "follow_failed"]
     ],
     ids=["retried", "after a success", "in a later term"],
 )
-def test_failures_in_a_row_are_one_event(
+def test_consecutive_failures_yield_one_event(
     monkeypatch: pytest.MonkeyPatch, attempts: list[tuple[int, str]], expected: list[str]
 ) -> None:
     may_end = Semaphore(0)

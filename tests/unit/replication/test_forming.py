@@ -66,7 +66,7 @@ class Database(FakeWorker):
             "tables": tables,
             "shared_bytes": self.shared_bytes,
             "free_bytes": self.free_bytes,
-            "findings": [one.as_dict() for one in self.findings],
+            "findings": [finding.as_dict() for finding in self.findings],
         }
 
 
@@ -94,8 +94,14 @@ def prepare(world: World, name: str) -> None:
 
 def state_of(world: World) -> list[Any]:
     return [
-        (one.store.revision_state(), one.store.keys(), one.store.joining(), one.store.peer(), one.heartbeat.membership)
-        for one in world.gateways.values()
+        (
+            gateway.store.revision_state(),
+            gateway.store.keys(),
+            gateway.store.joining(),
+            gateway.store.peer(),
+            gateway.heartbeat.membership,
+        )
+        for gateway in world.gateways.values()
     ]
 
 
@@ -114,13 +120,13 @@ def blocking(findings: list[Finding]) -> set[str]:
     return {finding.key for finding in findings if finding.blocking}
 
 
-def test_two_prepared_databases_are_formed(world: World, databases: dict[str, Database]) -> None:
+def test_cluster_forms_with_two_prepared_databases(world: World, databases: dict[str, Database]) -> None:
     world.form()
     assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
     assert all("survey" in database.asked for database in databases.values())
 
 
-def test_without_data_on_both_it_forms_and_the_status_says_that_nothing_is_shared(
+def test_cluster_forms_without_databases_and_reports_nothing_shared(
     world: World, databases: dict[str, Database]
 ) -> None:
     for name in "AB":
@@ -133,23 +139,21 @@ def test_without_data_on_both_it_forms_and_the_status_says_that_nothing_is_share
 
 
 @pytest.mark.parametrize("unprepared", "AB")
-def test_database_not_shared(world: World, unprepared: str) -> None:
+def test_join_is_refused_if_only_one_database_is_shared(world: World, unprepared: str) -> None:
     (world.root / unprepared / CREDENTIALS).unlink()
-    found = findings_of_join(world)
-    assert blocking(found) == {"database_not_shared"}
-    assert f"on {unprepared}," in found[0].remedy
+    findings = findings_of_join(world)
+    assert blocking(findings) == {"database_not_shared"}
+    assert f"on {unprepared}," in findings[0].remedy
 
 
-def test_database_silent_on_the_joiner(world: World, databases: dict[str, Database]) -> None:
+def test_join_is_refused_if_the_joiners_database_is_unresponsive(world: World, databases: dict[str, Database]) -> None:
     databases["B"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
-    found = findings_of_join(world)
-    assert blocking(found) == {"database_silent"}
-    assert found[0].text.startswith("B: ")
+    findings = findings_of_join(world)
+    assert blocking(findings) == {"database_silent"}
+    assert findings[0].text.startswith("B: ")
 
 
-def test_database_silent_on_the_first_gateway_refuses_the_creation(
-    world: World, databases: dict[str, Database]
-) -> None:
+def test_creation_is_refused_if_the_database_is_unresponsive(world: World, databases: dict[str, Database]) -> None:
     databases["A"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
     with pytest.raises(ChecksFailed, match="cannot be reached"):
         world.a.service.create(settings_of_one())
@@ -157,7 +161,7 @@ def test_database_silent_on_the_first_gateway_refuses_the_creation(
     assert world.a.heartbeat.membership is None
 
 
-def test_what_prepare_would_change_refuses_the_creation(world: World, databases: dict[str, Database]) -> None:
+def test_creation_is_refused_if_the_database_is_not_prepared(world: World, databases: dict[str, Database]) -> None:
     databases["A"].findings = [Finding("database_setting", "wal_level is 'replica'.", "It must be logical.")]
     with pytest.raises(ChecksFailed) as refused:
         world.a.service.create(settings_of_one())
@@ -168,13 +172,17 @@ def test_what_prepare_would_change_refuses_the_creation(world: World, databases:
 @pytest.mark.parametrize(
     "key", ["database_version", "database_setting", "table_missing", "table_identity", "table_trigger"]
 )
-def test_what_one_database_lacks_refuses_the_join(world: World, databases: dict[str, Database], key: str) -> None:
+def test_join_is_refused_if_the_joiners_database_has_a_blocking_finding(
+    world: World, databases: dict[str, Database], key: str
+) -> None:
     databases["B"].findings = [Finding(key, "It is not as it has to be.", "Fix it.")]
-    (found,) = findings_of_join(world)
-    assert (found.key, found.text, found.remedy) == (key, "B: It is not as it has to be.", "On B: Fix it.")
+    (finding,) = findings_of_join(world)
+    assert (finding.key, finding.text, finding.remedy) == (key, "B: It is not as it has to be.", "On B: Fix it.")
 
 
-def test_what_the_creators_database_lacks_by_now_refuses_the_join(world: World, databases: dict[str, Database]) -> None:
+def test_join_is_refused_if_the_creators_database_has_a_new_blocking_finding(
+    world: World, databases: dict[str, Database]
+) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     databases["A"].findings = [Finding("table_identity", "log has no key.", "Add one.")]
     before = state_of(world)
@@ -183,26 +191,28 @@ def test_what_the_creators_database_lacks_by_now_refuses_the_join(world: World, 
     assert state_of(world) == before
 
 
-def test_gateways_from_one_image_join_with_secrets_of_their_own(world: World, databases: dict[str, Database]) -> None:
+def test_gateways_from_one_image_join_with_renewed_secrets(world: World, databases: dict[str, Database]) -> None:
     databases["B"].system = databases["A"].system
     world.form()
     assert "renew_secrets" in databases["A"].asked
     assert "renew_secrets" in databases["B"].asked
-    told = {
-        preflight.identified(side(name, databases).database, world.gateways[name].store.node_id).system for name in "AB"
+    system_ids = {
+        preflight.identified(gateway_data(name, databases).database, world.gateways[name].store.node_id).system
+        for name in "AB"
     }
-    assert len(told) == 2 and all(one.isdecimal() for one in told), "version 0.1 refuses to join if both are the same"
+    assert len(system_ids) == 2, "version 0.1 refuses to join if both are the same"
+    assert all(system_id.isdecimal() for system_id in system_ids), "version 0.1 refuses to join if both are the same"
 
 
-def test_database_versions_differ_is_said_and_allowed(databases: dict[str, Database]) -> None:
+def test_different_database_versions_only_warn(databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
-    (found,) = preflight.check_both(side("B", databases), side("A", databases))
-    assert found.key == "database_versions_differ"
-    assert not found.blocking
-    assert "PostgreSQL 16" in found.text
+    (finding,) = preflight.check_both(gateway_data("B", databases), gateway_data("A", databases))
+    assert finding.key == "database_versions_differ"
+    assert not finding.blocking
+    assert "PostgreSQL 16" in finding.text
 
 
-def test_major_versions_that_differ_form(world: World, databases: dict[str, Database]) -> None:
+def test_cluster_forms_with_different_major_versions(world: World, databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
     code = world.a.service.create(settings_of_one())["code"]
     (warning,) = world.b.service.join("10.9.0.1", code, ENDS_OF_B)["findings"]
@@ -211,7 +221,7 @@ def test_major_versions_that_differ_form(world: World, databases: dict[str, Data
     assert "preflight" in world.b.event_kinds(), "it is said, though it stops nothing"
 
 
-def test_the_reason_of_a_refusal_is_what_blocks_and_not_a_warning(world: World, databases: dict[str, Database]) -> None:
+def test_refusal_names_the_blocking_finding_before_warnings(world: World, databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
     databases["B"].findings = [
         Finding("database_open", "A line needs no password.", "Demand one.", blocking=False),
@@ -222,14 +232,14 @@ def test_the_reason_of_a_refusal_is_what_blocks_and_not_a_warning(world: World, 
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert refused.value.message == "Refused, nothing was changed: B: voucher does not exist."
     assert refused.value.remedy == "On B: Migrate."
-    assert [one.blocking for one in refused.value.findings] == [True, False, False]
+    assert [finding.blocking for finding in refused.value.findings] == [True, False, False]
 
 
-def side(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> preflight.GatewayData:
+def gateway_data(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> preflight.GatewayData:
     return preflight.GatewayData(name, DatabaseFacts.from_dict(databases[name].told(scope)))
 
 
-def test_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> None:
+def test_join_is_refused_if_the_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> None:
     other = Scope(
         (
             TableScope("public", "log", "shared"),
@@ -244,18 +254,18 @@ def test_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Dat
         world = World(root, databases)
         for name in "AB":
             prepare(world, name)
-        found = findings_of_join(world)
+        findings = findings_of_join(world)
         world.close()
-    assert blocking(found) == {"scopes_differ"}
-    assert "only B shares room" in found[0].text
-    assert "only A shares voucher" in found[0].text
-    assert "declare log differently" in found[0].text
-    assert "licence" not in found[0].text
+    assert blocking(findings) == {"scopes_differ"}
+    assert "only B shares room" in findings[0].text
+    assert "only A shares voucher" in findings[0].text
+    assert "declare log differently" in findings[0].text
+    assert "licence" not in findings[0].text
 
 
-def test_the_reason_of_a_declaration_is_no_difference() -> None:
-    one, other = (Scope((TableScope("public", "room", "shared", why=why),)).digests() for why in ("a", "b"))
-    assert one == other
+def test_declaration_reasons_do_not_affect_the_scope_comparison() -> None:
+    first, other = (Scope((TableScope("public", "room", "shared", why=why),)).digests() for why in ("a", "b"))
+    assert first == other
 
 
 @pytest.mark.parametrize(
@@ -270,36 +280,40 @@ def test_the_reason_of_a_declaration_is_no_difference() -> None:
         (replace(VOUCHER, key=("code",)), "schema_key_differs"),
     ],
 )
-def test_schema_that_differs(world: World, databases: dict[str, Database], layout: Layout, key: str) -> None:
+def test_join_is_refused_if_the_schemas_are_incompatible(
+    world: World, databases: dict[str, Database], layout: Layout, key: str
+) -> None:
     databases["B"].layout = layout
-    found = findings_of_join(world)
-    assert blocking(found) == {key}
-    assert "voucher" in found[0].text
+    findings = findings_of_join(world)
+    assert blocking(findings) == {key}
+    assert "voucher" in findings[0].text
 
 
-def test_schema_that_is_ahead_on_the_joiner_is_said_and_allowed(world: World, databases: dict[str, Database]) -> None:
+def test_newer_schema_on_the_joiner_only_warns(world: World, databases: dict[str, Database]) -> None:
     databases["B"].layout = replace(VOUCHER, columns=(*VOUCHER.columns, ColumnLayout("price", "integer", filled=True)))
     world.form()
     assert world.b.store.revision_state() is not None
     assert "layouts" in databases["B"].asked
 
 
-def test_database_space(world: World, databases: dict[str, Database]) -> None:
+def test_join_is_refused_without_enough_disk_space(world: World, databases: dict[str, Database]) -> None:
     databases["A"].shared_bytes = 1000 * MB
     databases["B"].free_bytes = 2000 * MB
-    found = findings_of_join(world)
-    assert blocking(found) == {"database_space"}
-    assert "B has 2000 MB free" in found[0].text
+    findings = findings_of_join(world)
+    assert blocking(findings) == {"database_space"}
+    assert "B has 2000 MB free" in findings[0].text
     databases["B"].free_bytes = None
-    assert list(preflight.check_both(side("B", databases), side("A", databases))) == []
+    assert list(preflight.check_both(gateway_data("B", databases), gateway_data("A", databases))) == []
 
 
 @pytest.mark.parametrize("blind", ["10.9.0.2", "10.9.0.1"])
-def test_database_unreachable_in_either_direction(world: World, monkeypatch: pytest.MonkeyPatch, blind: str) -> None:
+def test_join_is_refused_if_a_database_is_unreachable_in_either_direction(
+    world: World, monkeypatch: pytest.MonkeyPatch, blind: str
+) -> None:
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "refused" if route.local == blind else "")
-    found = findings_of_join(world)
-    assert blocking(found) == {"database_unreachable"}
-    assert found[0].remedy.startswith(f"Allow {blind} to reach TCP port 5432")
+    findings = findings_of_join(world)
+    assert blocking(findings) == {"database_unreachable"}
+    assert findings[0].remedy.startswith(f"Allow {blind} to reach TCP port 5432")
 
 
 @contextmanager
@@ -320,10 +334,10 @@ def listening(answer: bytes) -> Iterator[int]:
 
 
 @pytest.mark.parametrize(("answer", "reached"), [(b"S", True), (b"N", False), (b"", False)])
-def test_the_database_port_is_there_if_it_offers_tls(answer: bytes, reached: bool) -> None:
+def test_port_check_passes_only_if_the_server_offers_tls(answer: bytes, reached: bool) -> None:
     with listening(answer) as port:
-        found = list(preflight.check_port({"sync": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A"))
-    assert [one.key for one in found] == ([] if reached else ["database_unreachable"])
+        findings = list(preflight.check_port({"sync": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A"))
+    assert [finding.key for finding in findings] == ([] if reached else ["database_unreachable"])
     assert list(preflight.check_port({"service": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A")) == []
 
 
@@ -332,22 +346,24 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
 ) -> None:
     (world.root / "A" / CREDENTIALS).unlink()
     world.a.service.create(settings_of_one())
-    jobs = world.a.jobs()
-    begun = []
-    world.a.agent.get(ReplicationManager).when_shared(lambda: begun.extend(world.a.jobs()))
-    idle = not begun and not any(name in jobs for name in world.a.jobs())
-    assert idle, "nothing is shared: nothing runs"
+    scheduled: list[Any] = []
+    world.a.agent.get(ReplicationManager).schedule_jobs(scheduled.append)
+    (jobs,) = scheduled
+    assert list(jobs) == ["replication: set-up"], "nothing is shared: nothing else runs"
     assert "not shared" in str(jobs["replication: set-up"][1]())
     assert world.a.service.status()["data"] is None
-    told = len(world.a.heartbeat.applied)
+    applied_before = len(world.a.heartbeat.applied)
     prepare(world, "A")
     assert jobs["replication: set-up"][1]() == "OK"
     assert databases["A"].shared
     assert "configure" in databases["A"].asked
-    assert world.a.heartbeat.applied[told:] == [world.a.heartbeat.membership], "the heartbeat loop is told, once"
+    assert world.a.heartbeat.applied[applied_before:] == [world.a.heartbeat.membership], (
+        "the heartbeat loop is told, once"
+    )
     jobs["replication: set-up"][1]()
-    assert len(world.a.heartbeat.applied) == told + 1
-    assert begun == list(world.a.jobs()), "begun once"
+    assert len(world.a.heartbeat.applied) == applied_before + 1
+    (data_jobs,) = scheduled[1:]
+    assert list(data_jobs) == list(world.a.agent.get(ReplicationManager).data_jobs())
     assert world.a.service.status()["data"]["set_up"]
 
 
@@ -366,35 +382,35 @@ FACTS = Database(0).told(SCOPE)
         | st.dictionaries(st.text(), st.none() | st.text() | st.lists(st.text())),
     )
 )
-def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
+def test_malformed_survey_is_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
-        facts = DatabaseFacts.from_dict({**FACTS, **changes})
+        parsed = DatabaseFacts.from_dict({**FACTS, **changes})
     except ValueError:
         return
-    assert 0 < facts.port < 65536
-    assert facts.system.isdecimal()
-    assert all(len(finding.text) <= 1000 and finding.text.isprintable() for finding in facts.findings)
+    assert 0 < parsed.port < 65536
+    assert parsed.system.isdecimal()
+    assert all(len(finding.text) <= 1000 and finding.text.isprintable() for finding in parsed.findings)
 
 
-def test_the_largest_scope_fits_into_a_message_of_the_pairing() -> None:
+def test_largest_scope_fits_into_a_pairing_message() -> None:
     tables = tuple(TableScope("public", f"{'x' * 50}{number:04d}", "shared") for number in range(MAX_TABLES))
     findings = requirements.MAX_FINDINGS * [Finding("table_missing", "x" * 150, "y" * 80).as_dict()]
-    told = Database(0).told(Scope(tables)) | {"findings": findings}
-    assert len(json.dumps(told)) < pairing.MAX_MESSAGE - 1000
-    assert len(DatabaseFacts.from_dict(told).tables) == MAX_TABLES
+    survey = Database(0).told(Scope(tables)) | {"findings": findings}
+    assert len(json.dumps(survey)) < pairing.MAX_MESSAGE - 1000
+    assert len(DatabaseFacts.from_dict(survey).tables) == MAX_TABLES
 
 
-def test_facts_travel_unchanged() -> None:
-    facts = DatabaseFacts.from_dict({**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]})
-    assert DatabaseFacts.from_dict(json.loads(json.dumps(facts.to_dict()))) == facts
+def test_survey_survives_a_json_round_trip() -> None:
+    parsed = DatabaseFacts.from_dict({**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]})
+    assert DatabaseFacts.from_dict(json.loads(json.dumps(parsed.to_dict()))) == parsed
 
 
 def test_every_finding_has_a_test() -> None:
-    here = Path(__file__).read_text() + (Path(__file__).parent / "test_table_schema.py").read_text()
+    test_source = Path(__file__).read_text() + (Path(__file__).parent / "test_table_schema.py").read_text()
     for source in map(Path, (preflight.__file__, table_schema.__file__)):
         for key in re.findall(r'Finding\(\s*"(\w+)"', source.read_text()):
-            assert key in here, key
+            assert key in test_source, key
 
 
-def test_the_form_in_which_a_layout_travels_is_plain() -> None:
+def test_layout_serialises_to_plain_json() -> None:
     assert json.loads(json.dumps(asdict(VOUCHER))) == {**json.loads(json.dumps(VOUCHER.to_dict())), "labels": []}

@@ -18,7 +18,7 @@ from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_r
 
 from .fakes import FakeWorker
 
-LOOK: dict[str, Any] = {
+REPORT: dict[str, Any] = {
     "writable": True,
     "synchronous_standby": "hsmx_cluster",
     "streams": [],
@@ -38,7 +38,7 @@ class Clock:
         self.now += seconds
 
 
-class Replicator(FakeWorker):
+class FakeReplicator(FakeWorker):
     """Answers every verb, or with ``refusal`` none."""
 
     refusal: ClusterError | None = None
@@ -49,7 +49,7 @@ class Replicator(FakeWorker):
     def __init__(self) -> None:
         self.clock = Clock()
         self.asked: list[str] = []
-        self.following: dict[str, Any] = LOOK["following"]
+        self.following: dict[str, Any] = REPORT["following"]
         #: Whether the other gateway confirms a write, and what that takes, s; the last one goes on for ever.
         self.confirmations = [(True, 0.002)]
 
@@ -64,10 +64,10 @@ class Replicator(FakeWorker):
             self.clock.now += self.confirmations[0][1]
             confirmed, took_s = self.confirmations.pop(0) if len(self.confirmations) > 1 else self.confirmations[0]
             return {"confirmed": confirmed, "took_s": took_s, "writable": self.writable}
-        return {**LOOK, "following": self.following} if verb == "look" else {}
+        return {**REPORT, "following": self.following} if verb == "look" else {}
 
 
-def side_of(directory: Path, link: Replicator) -> ReplicationManager:
+def build_manager(directory: Path, replicator: Any) -> ReplicationManager:
     settings = SimpleNamespace(peer_of=lambda node_id: None, links=())
     revision_state = SimpleNamespace(applied=SimpleNamespace(settings=settings))
     cluster: Any = SimpleNamespace(
@@ -83,7 +83,6 @@ def side_of(directory: Path, link: Replicator) -> ReplicationManager:
     store: Any = SimpleNamespace(record=lambda *event: None, revision_state=lambda: None)
     heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": None})
     rpc: Any = SimpleNamespace()
-    replicator: Any = link
     return ReplicationManager(cluster, config, store, heartbeat, rpc, replicator)
 
 
@@ -93,204 +92,214 @@ def status_of(replication: ReplicationManager) -> Any:
 
 
 @pytest.fixture
-def link() -> Replicator:
-    return Replicator()
+def replicator() -> FakeReplicator:
+    return FakeReplicator()
 
 
 @pytest.fixture
-def side(tmp_path: Path, link: Replicator) -> ReplicationManager:
+def replication(tmp_path: Path, replicator: FakeReplicator) -> ReplicationManager:
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    side = side_of(tmp_path, link)
-    side.set_up()
-    return side
+    replication = build_manager(tmp_path, replicator)
+    replication.set_up()
+    return replication
 
 
-def test_what_was_seen_last_is_not_shown_as_if_it_were_so_still(side: ReplicationManager, link: Replicator) -> None:
-    side.poll()
-    assert status_of(side) == {**LOOK, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
-    link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
-    with pytest.raises(RequestRefused):
-        side.poll()
-    side.set_up()  # nothing to be changed: that is no news of the database
-    assert (status_of(side)["problem"], status_of(side)["remedy"]) == ("PostgreSQL does not answer.", "Start it.")
-    link.refusal = None
-    side.poll()
-    assert status_of(side)["problem"] == ""
-
-
-def test_a_job_that_comes_amid_the_creation_of_a_cluster_takes_nothing_back(
-    side: ReplicationManager, link: Replicator, monkeypatch: pytest.MonkeyPatch
+def test_status_shows_a_problem_while_the_report_is_outdated(
+    replication: ReplicationManager, replicator: FakeReplicator
 ) -> None:
-    monkeypatch.setattr(side._cluster, "revision_state", lambda: None)
-    side.set_up()
-    assert link.asked[-1] == "forget"
-    with side.ready_alone():
-        side.set_up()
-        assert link.asked[-1] == "configure"
-    side.set_up()  # no cluster has come of it
-    assert link.asked[-1] == "forget"
+    replication.poll()
+    assert status_of(replication) == {**REPORT, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
+    replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
+    with pytest.raises(RequestRefused):
+        replication.poll()
+    replication.set_up()  # nothing to be changed: that is no news of the database
+    assert (status_of(replication)["problem"], status_of(replication)["remedy"]) == (
+        "PostgreSQL does not answer.",
+        "Start it.",
+    )
+    replicator.refusal = None
+    replication.poll()
+    assert status_of(replication)["problem"] == ""
 
 
-def test_what_an_agent_that_ended_had_not_forgotten_is_forgotten_once(
-    tmp_path: Path, link: Replicator, monkeypatch: pytest.MonkeyPatch
+def test_set_up_job_during_cluster_creation_removes_nothing(
+    replication: ReplicationManager, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
+    replication.set_up()
+    assert replicator.asked[-1] == "forget"
+    with replication.ready_alone():
+        replication.set_up()
+        assert replicator.asked[-1] == "configure"
+    replication.set_up()  # no cluster has come of it
+    assert replicator.asked[-1] == "forget"
+
+
+def test_unfinished_leave_is_completed_once_after_a_restart(
+    tmp_path: Path, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its subscription kept a password that was no longer valid, and its guard stayed on the tables."""
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    side = side_of(tmp_path, link)
-    monkeypatch.setattr(side._cluster, "revision_state", lambda: None)
-    side.set_up()
-    side.set_up()
-    assert link.asked == ["forget"]
+    replication = build_manager(tmp_path, replicator)
+    monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
+    replication.set_up()
+    replication.set_up()
+    assert replicator.asked == ["forget"]
 
 
-def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_the_cluster(
+def test_late_network_cards_keep_the_databases_cluster_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It was taken for one that had left: it needed a new first copy, and what it alone had was set aside."""
     without_real_links(monkeypatch)
     with in_memory() as root:
         world = World(root)
-        link = Replicator()
+        replicator = FakeReplicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-        world.links = {"B": link}
+        world.links = {"B": replicator}
         heartbeat = FakeHeartbeat(2)
         cards = heartbeat.own_ports
         heartbeat.own_ports = [port("new0", "02:99:00:00:00:01")]
         jobs = world.start("B", heartbeat).jobs()
         jobs["replication: set-up"][1]()
-        assert link.asked == ["stand_by"]
+        assert replicator.asked == ["stand_by"]
         heartbeat.own_ports = cards
         assert jobs["put settings in force"][1]() == "in force"
-        assert link.asked[1] == "configure"
-        assert "forget" not in link.asked
+        assert replicator.asked[1] == "configure"
+        assert "forget" not in replicator.asked
         world.close()
 
 
-def test_who_leaves_leaves_nothing_for_an_agent_that_is_stopped_next(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leave_cleans_up_the_database_before_returning(monkeypatch: pytest.MonkeyPatch) -> None:
     without_real_links(monkeypatch)
     with in_memory() as root:
         world = World(root)
-        link = Replicator()
+        replicator = FakeReplicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-        world.links = {"B": link}
+        world.links = {"B": replicator}
         assert world.start("B").service.leave()["left"]
-        assert link.asked[-1] == "forget"
+        assert replicator.asked[-1] == "forget"
         world.close()
 
 
-def test_a_database_that_is_not_prepared_is_a_problem_with_its_remedy(tmp_path: Path, link: Replicator) -> None:
-    side = side_of(tmp_path, link)
+def test_unprepared_database_is_reported_with_its_remedy(tmp_path: Path, replicator: FakeReplicator) -> None:
+    replication = build_manager(tmp_path, replicator)
     with pytest.raises(RequestRefused):
-        side.set_up()
-    status = status_of(side)
+        replication.set_up()
+    status = status_of(replication)
     assert not status["set_up"]
     assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
-    assert side.poll() == status["problem"]
+    assert replication.poll() == status["problem"]
 
 
 @pytest.fixture
-def clock(link: Replicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
-    monkeypatch.setattr(manager, "time", link.clock)
-    return link.clock
+def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
+    monkeypatch.setattr(manager, "time", replicator.clock)
+    return replicator.clock
 
 
-def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
-    side: ReplicationManager, link: Replicator, clock: Clock
+def test_handover_waits_until_the_peer_keeps_up(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
-    link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
-    side.prepare_handover()
-    assert len(link.confirmations) == 1
+    replicator.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
+    replication.prepare_handover()
+    assert len(replicator.confirmations) == 1
     assert 1.3 < clock.now - 100 < WARM_UP_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
     ("confirmed", "took_s", "words"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
 )
-def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_write_is(
-    side: ReplicationManager, link: Replicator, clock: Clock, confirmed: bool, took_s: float, words: str
+def test_handover_to_a_slow_peer_is_refused_before_writes_are_blocked(
+    replication: ReplicationManager,
+    replicator: FakeReplicator,
+    clock: Clock,
+    confirmed: bool,
+    took_s: float,
+    message: str,
 ) -> None:
-    link.confirmations = [(confirmed, took_s)]
-    with pytest.raises(RequestRefused, match=words) as refused:
-        side.prepare_handover()
+    replicator.confirmations = [(confirmed, took_s)]
+    with pytest.raises(RequestRefused, match=message) as refused:
+        replication.prepare_handover()
     assert refused.value.remedy.startswith("No write was refused.")
     assert WARM_UP_TIMEOUT_S < clock.now - 100 < WARM_UP_TIMEOUT_S + 2
 
 
 @pytest.mark.parametrize("broken", ["not writable", "does not answer"])
-def test_a_database_in_no_order_keeps_no_hand_over_from_happening(
-    side: ReplicationManager, link: Replicator, clock: Clock, broken: str
+def test_broken_database_does_not_block_a_handover(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, broken: str
 ) -> None:
-    link.confirmations = [(False, 1.0)]
-    link.writable = False
-    link.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
-    side.prepare_handover()
+    replicator.confirmations = [(False, 1.0)]
+    replicator.writable = False
+    replicator.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
+    replication.prepare_handover()
     assert clock.now < 102
 
 
-def test_a_frozen_replicator_is_not_waited_for_longer_than_whoever_asked_waits(
-    side: ReplicationManager, link: Replicator, clock: Clock
+def test_handover_preparation_times_out_before_the_callers_request(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
-    link.frozen = True
-    side.prepare_handover()
+    replicator.frozen = True
+    replication.prepare_handover()
     assert clock.now - 100 < VERBS["failover"].timeout_s / 2
 
 
-def test_links_that_are_to_change_need_both_databases_behind_them(
-    side: ReplicationManager, monkeypatch: pytest.MonkeyPatch
+def test_link_change_requires_both_databases_to_be_reachable(
+    replication: ReplicationManager, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     routes = {"sync": PeerRoute("10.97.0.1", "10.97.0.2"), "service": PeerRoute("10.0.0.1", "10.0.0.2")}
     silent: list[tuple[str, int]] = []
     monkeypatch.setattr(
         manager.preflight, "_silent", lambda route, port: "refused" if (route.remote, port) in silent else ""
     )
-    monkeypatch.setattr(side, "get_database_info", lambda: {"port": 5433})
-    assert list(side.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
-    side._applied_setup = {"peer": {}}
-    side._peer_info = {"port": 5432}
-    assert list(side.check_links(routes, "B")) == []
+    monkeypatch.setattr(replication, "get_database_info", lambda: {"port": 5433})
+    assert list(replication.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
+    replication._applied_setup = {"peer": {}}
+    replication._peer_info = {"port": 5432}
+    assert list(replication.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
-    assert ["The database of B" in one.text for one in side.check_links(routes, "B")] == [True]
+    assert ["The database of B" in entry.text for entry in replication.check_links(routes, "B")] == [True]
     silent[:] = [("10.97.0.1", 5433), ("10.0.0.2", 5432)]
-    (found,) = side.check_links(routes, "B")
-    assert "The database of gw-a" in found.text
-    assert "--listen 10.97.0.1" in found.remedy
+    (finding,) = replication.check_links(routes, "B")
+    assert "The database of gw-a" in finding.text
+    assert "--listen 10.97.0.1" in finding.remedy
 
 
-def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
-    side: ReplicationManager, link: Replicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
+def test_join_reports_in_time_why_replication_has_not_started(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    link.frozen = True
-    assert [one.key for one in side.first_steps()] == ["not_following"]
+    replicator.frozen = True
+    assert [entry.key for entry in replication.first_steps()] == ["not_following"]
     assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
-    link.frozen = False
+    replicator.frozen = False
 
     def sleep(seconds: float) -> None:
         clock.now += seconds
-        side.poll()  # as the job does
+        replication.poll()  # as the job does
 
     monkeypatch.setattr(clock, "sleep", sleep)
-    link.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
-    (found,) = side.first_steps()
-    assert "no such certificate" in found.text
-    assert found.remedy == "Prepare it."
-    assert not found.blocking
-    link.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
-    assert side.first_steps() == []
+    replicator.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
+    (finding,) = replication.first_steps()
+    assert "no such certificate" in finding.text
+    assert finding.remedy == "Prepare it."
+    assert not finding.blocking
+    replicator.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
+    assert replication.first_steps() == []
 
 
-def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: ReplicationManager) -> None:
+def test_peer_info_request_is_retried_with_a_longer_timeout(replication: ReplicationManager) -> None:
     waited: list[float] = []
 
     def send(_request: object, timeout_s: float) -> dict[str, Any]:
         waited.append(timeout_s)
         raise ClusterError("It did not answer in time.")
 
-    side._rpc = SimpleNamespace(send=send)
-    assert side._fetch_peer_info("b" * 32) is None
-    assert side._fetch_peer_info("b" * 32) is None
+    replication._rpc = SimpleNamespace(send=send)
+    assert replication._fetch_peer_info("b" * 32) is None
+    assert replication._fetch_peer_info("b" * 32) is None
     assert waited == [manager.PEER_INFO_TIMEOUT_S, manager.PEER_INFO_RETRY_TIMEOUT_S]

@@ -13,24 +13,24 @@ def order(links: DataLinks, now: float, sync: str = "up", backup: str = "up") ->
     return links.order(BOTH, {SYNC: sync, BACKUP: backup}, now)
 
 
-def test_the_sync_link_first() -> None:
+def test_sync_link_is_preferred() -> None:
     assert order(DataLinks(), 100.0) == BOTH
 
 
-def test_not_by_a_link_that_is_down_nor_by_one_that_was_lately() -> None:
+def test_link_that_is_or_was_recently_down_comes_last() -> None:
     links = DataLinks()
     assert order(links, 100.0, sync="down") == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S - 0.1) == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S) == BOTH
 
 
-def test_no_better_choice_is_no_reason_to_move() -> None:
+def test_order_stays_if_all_links_are_down() -> None:
     links = DataLinks()
     assert order(links, 100.0, sync="down", backup="down") == BOTH
     assert order(links, 101.0, sync="unknown", backup="down") == BOTH
 
 
-def test_who_has_just_got_other_addresses_may_come_from_its_former_ones_for_a_while() -> None:
+def test_former_peer_addresses_stay_admitted_for_a_while() -> None:
     links = DataLinks()
     assert links.former_addresses("b", BOTH, [], 100.0) == []
     changed = ["10.97.0.2", BACKUP]

@@ -15,19 +15,19 @@ from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManag
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
-from .test_manager import Replicator, side_of
+from .test_manager import FakeReplicator, build_manager
 
 
-def manager_of(directory: Path, replicator: Replicator) -> ReplicationManager:
+def manager_of(directory: Path, replicator: FakeReplicator) -> ReplicationManager:
     (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    manager = side_of(directory, replicator)
+    manager = build_manager(directory, replicator)
     vars(manager._config)["database_url"] = None
     manager.set_up()
     return manager
 
 
 def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    replicator = Replicator()
+    replicator = FakeReplicator()
     monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
     manager = manager_of(tmp_path, replicator)
     manager._report = {"checks": {"renew": True, "number": 1}}
@@ -43,8 +43,8 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     assert replicator.asked == ["configure"] * 2
 
 
-def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path: Path) -> None:
-    replicator: Any = Replicator()
+def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Path) -> None:
+    replicator: Any = FakeReplicator()
     manager = manager_of(tmp_path, replicator)
     local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
     manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
@@ -66,7 +66,7 @@ def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path:
 
 @pytest.mark.parametrize("older_agent", [False, True])
 def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
-    setup = dict(manager_of(tmp_path, Replicator())._applied_setup or {})
+    setup = dict(manager_of(tmp_path, FakeReplicator())._applied_setup or {})
     if older_agent:
         del setup["commit_events"]
     written: list[dict[str, Any]] = []

@@ -32,23 +32,23 @@ def kinds(scope: Scope) -> dict[str, str]:
     return {table.table: table.kind for table in scope.tables}
 
 
-def doubts(scope: Scope) -> set[str]:
+def tables_with_warnings(scope: Scope) -> set[str]:
     assert not any(finding.blocking for finding in scope.findings)
     return {finding.field.removeprefix("public.") for finding in scope.findings}
 
 
 @pytest.mark.parametrize("name", VARIANTS.split())
-def test_each_spelling_of_the_manuals_exceptions_is_local(name: str) -> None:
+def test_every_spelling_of_the_default_local_tables_is_local(name: str) -> None:
     scope = read(models(name)).scope
     assert kinds(scope) == {name: "local"}
     assert not scope.findings
 
 
-def test_a_rules_word_later_in_a_name_is_shared_with_a_finding() -> None:
+def test_rule_keyword_later_in_a_table_name_is_shared_with_a_warning() -> None:
     doubtful = {"guest_language", "config_backup", "productlicense", "ServerSSL"}
     scope = read(models(*doubtful, "system_user", "voucher", "accesslog")).scope
     assert set(kinds(scope).values()) == {"shared"}
-    assert doubts(scope) == doubtful
+    assert tables_with_warnings(scope) == doubtful
     assert not read(models("guest_language"), {"guest_language": "shared"}).scope.findings
 
 
@@ -64,14 +64,14 @@ def test_tables_that_shared_rows_refer_to_stay_shared() -> None:
     )
     scope = read(metadata).scope
     assert {table.table for table in scope.shared()} == {"guest", "room", "languages", "languagepacks"}
-    assert doubts(scope) == {"languages", "languagepacks"}
+    assert tables_with_warnings(scope) == {"languages", "languagepacks"}
 
 
 @pytest.mark.parametrize("word", ["local", "shared"])
 def test_a_table_with_a_declared_column_stays_shared(word: str) -> None:
     scope = read(models(licenses=[Column("serial", String, info={"cluster": word})])).scope
     assert kinds(scope) == {"licenses": "shared"}
-    assert doubts(scope) == {"licenses"}
+    assert tables_with_warnings(scope) == {"licenses"}
 
 
 @pytest.mark.parametrize("name", ["interface", "network_interfaces"])
@@ -84,7 +84,7 @@ def test_an_interface_table_that_cannot_be_filtered_is_local(name: str, kind: st
     }[kind]
     scope = read(models(**{name: [column]})).scope
     assert kinds(scope) == {name: "local"}
-    assert doubts(scope) == {name}
+    assert tables_with_warnings(scope) == {name}
 
 
 def test_an_ordinary_interface_table_is_shared_if_referred_to_or_declared() -> None:
@@ -92,14 +92,14 @@ def test_an_ordinary_interface_table_is_shared_if_referred_to_or_declared() -> N
     declared = read(models("interface"), {"interface": "shared"}).scope
     for scope in (referred, declared):
         assert (scope.tables[0].kind, scope.tables[0].rows) == ("shared", "")
-    assert doubts(referred) == {"interface"}
+    assert tables_with_warnings(referred) == {"interface"}
     assert not declared.findings
 
 
 # ---- patterns ----
 
 
-def test_a_name_beats_the_longest_pattern_and_that_beats_a_shorter_one() -> None:
+def test_exact_name_beats_patterns_and_a_longer_pattern_beats_a_shorter() -> None:
     declarations = {"rad*": "shared", "radacct*": "bulk", "radacct_old": "local", "radio": "local"}
     scope = read(models("radcheck", "radacct", "radacct_old"), declarations).scope
     assert kinds(scope) == {"radcheck": "shared", "radacct": "bulk", "radacct_old": "local", "radio": "local"}
@@ -120,7 +120,7 @@ def test_a_name_beats_the_longest_pattern_and_that_beats_a_shorter_one() -> None
         ("backup_code*", "public.backup_codes", True),
     ],
 )
-def test_what_a_pattern_covers(pattern: str, table: str, covered: bool) -> None:
+def test_pattern_matches_the_expected_tables(pattern: str, table: str, covered: bool) -> None:
     schema, name = table.split(".")
     matched = expand(read(None, {pattern: "shared"}).scope.patterns, [(schema, name)])
     assert [entry.name for entry in matched] == [table] * covered
@@ -136,7 +136,7 @@ def test_a_pattern_cannot_name_local_columns() -> None:
         read(None, {"rad*": Shared(local=("seen",))})
 
 
-def test_gateways_compare_their_patterns() -> None:
+def test_patterns_are_part_of_the_scope_digests() -> None:
     shared, bulk = (read(None, {"kea.*": kind}).scope.digests() for kind in ("shared", "bulk"))
     assert shared.keys() == bulk.keys() == {"kea.*"}
     assert shared != bulk
@@ -150,7 +150,7 @@ def test_patterns_and_former_tables_survive_the_json_form() -> None:
 # ---- a formed pair ----
 
 
-def test_a_formed_pair_keeps_what_it_shares_until_it_is_dissolved() -> None:
+def test_existing_pair_keeps_its_shared_tables_until_dissolved() -> None:
     metadata = models("licenses", "languages", "voucher")
     pair = PairScope(read(metadata).scope, lambda peer_id: ["public.licenses"])
     pair.update("b")

@@ -36,7 +36,7 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope, condition_co
 ROWS = "scope = 'shared'"
 
 
-def numbered() -> Column[Any]:
+def id_column() -> Column[Any]:
     return Column("id", Integer, primary_key=True)
 
 
@@ -83,30 +83,30 @@ def refused(metadata: MetaData, **options: Any) -> str:
         ("guest", "shared"),
     ],
 )
-def test_the_manual_as_rules(table: str, kind: str) -> None:
+def test_default_rules_match_the_manual(table: str, kind: str) -> None:
     metadata = MetaData()
-    Table(table, metadata, numbered())
-    (found,) = read(metadata).scope.tables
-    assert found.kind == kind
-    assert found.why.startswith("rule: ") or found.why == rules.NOT_DECLARED
+    Table(table, metadata, id_column())
+    (table_scope,) = read(metadata).scope.tables
+    assert table_scope.kind == kind
+    assert table_scope.why.startswith("rule: ") or table_scope.why == rules.NOT_DECLARED
 
 
-def test_own_addresses_of_wan_interfaces_are_local_rows() -> None:
+def test_wan_interface_addresses_are_local_rows() -> None:
     metadata = MetaData()
-    Table("interface", metadata, Column("kind", String(8), primary_key=True), numbered())
-    (found,) = read(metadata).scope.tables
-    assert (found.kind, found.rows, found.key) == ("shared", "kind <> 'wan'", ("kind", "id"))
+    Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
+    (table_scope,) = read(metadata).scope.tables
+    assert (table_scope.kind, table_scope.rows, table_scope.key) == ("shared", "kind <> 'wan'", ("kind", "id"))
 
 
-def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine() -> None:
+def test_lan_interfaces_can_be_configured_as_local() -> None:
     metadata = MetaData()
-    Table("interface", metadata, Column("kind", String(8), primary_key=True), numbered())
+    Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
     for table in ("lan_address", "wan_address", "voucher", "firewall_rule"):
-        Table(table, metadata, numbered())
-    found = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
-    assert found["interface"].rows == "kind <> 'lan'"
-    assert "LAN" in found["interface"].why
-    assert {name: item.kind for name, item in found.items() if name != "interface"} == {
+        Table(table, metadata, id_column())
+    by_table = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
+    assert by_table["interface"].rows == "kind <> 'lan'"
+    assert "LAN" in by_table["interface"].why
+    assert {name: item.kind for name, item in by_table.items() if name != "interface"} == {
         "lan_address": "local",
         "wan_address": "shared",
         "voucher": "shared",
@@ -119,178 +119,184 @@ def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine()
 
 def test_a_declaration_beats_the_rules() -> None:
     metadata = MetaData()
-    Table("language", metadata, numbered(), info={"cluster": "shared"})
-    Table("voucher", metadata, numbered(), info={"cluster": Local("each desk sells its own")})
-    found = {item.table: (item.kind, item.why) for item in read(metadata).scope.tables}
-    assert found == {"language": ("shared", "declared"), "voucher": ("local", "declared: each desk sells its own")}
+    Table("language", metadata, id_column(), info={"cluster": "shared"})
+    Table("voucher", metadata, id_column(), info={"cluster": Local("each desk sells its own")})
+    by_table = {item.table: (item.kind, item.why) for item in read(metadata).scope.tables}
+    assert by_table == {"language": ("shared", "declared"), "voucher": ("local", "declared: each desk sells its own")}
 
 
 @pytest.mark.parametrize(
     ("word", "kind"),
     [("shared", "shared"), ("bulk", "bulk"), ("local", "local"), (Shared(bulk=True), "bulk"), (Local(), "local")],
 )
-def test_words_and_objects(word: object, kind: str) -> None:
-    assert read_one(numbered(), cluster=word).kind == kind
+def test_declarations_accept_keywords_and_objects(word: object, kind: str) -> None:
+    assert read_one(id_column(), cluster=word).kind == kind
     named = read(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
     assert (named.schema, named.table, named.kind, named.why) == ("public", "radacct", kind, "declared")
 
 
-def test_tables_that_are_no_models() -> None:
-    found = read(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
-    assert found is not None
-    assert found.rows == ROWS
+def test_tables_without_models_can_be_declared() -> None:
+    declared = read(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
+    assert declared is not None
+    assert declared.rows == ROWS
     for wrong in (Shared(local=("a",)), Shared(mirrored=(("a", "b"),)), Shared(rows=ROWS), "yes", None, 7):
         assert "log.entry" in refused(MetaData(), declarations={"log.entry": wrong})
 
 
-def test_a_table_is_declared_once() -> None:
-    assert "public.t" in refused(table_of(numbered(), cluster="shared"), declarations={"t": "shared"})
+def test_duplicate_declaration_is_refused() -> None:
+    assert "public.t" in refused(table_of(id_column(), cluster="shared"), declarations={"t": "shared"})
     assert "twice" in refused(MetaData(), declarations={"t": "shared", "public.t": "local"})
     assert "7" in refused(MetaData(), declarations={7: "shared"})
 
 
-def test_local_columns() -> None:
+def test_local_columns_are_left_out_of_the_scope() -> None:
     columns = [
-        numbered(),
+        id_column(),
         Column("name", String),
         Column("seen", Integer, info={"cluster": "local"}),
         Column("place", String),
         Column("twice", Integer, Computed("id * 2")),
     ]
     assert read_one(*columns, cluster=Shared(local=("place",))).columns == ("id", "name")
-    assert read_one(numbered(), Column("name", String, info={"cluster": "shared"})).columns == ()
+    assert read_one(id_column(), Column("name", String, info={"cluster": "shared"})).columns == ()
 
 
-def test_a_sequence_of_its_own_is_named_others_belong_to_columns() -> None:
-    found = read_one(Column("id", Integer, Sequence("numbers", schema="log"), primary_key=True))
-    assert found.sequences == ("log.numbers",)
+def test_only_standalone_sequences_are_listed_in_the_scope() -> None:
+    table_scope = read_one(Column("id", Integer, Sequence("numbers", schema="log"), primary_key=True))
+    assert table_scope.sequences == ("log.numbers",)
     assert read_one(Column("id", Integer, Identity(), primary_key=True)).sequences == ()
 
 
 # ---- what is refused ----
 
 
-def scoped() -> Column[Any]:
+def scope_column() -> Column[Any]:
     return Column("scope", String(6), primary_key=True)
 
 
 @pytest.mark.parametrize(
     ("columns", "declared", "words"),
     [
-        ([numbered(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
+        ([id_column(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
         (
-            [numbered(), Column("scope", String), UniqueConstraint("scope", "id")],
+            [id_column(), Column("scope", String), UniqueConstraint("scope", "id")],
             Shared(rows=ROWS, key=("scope", "id")),
             ["key", "'scope'", "nullable"],
         ),
         (
-            [numbered(), Column("scope", String, nullable=False), UniqueConstraint("scope", "id")],
+            [id_column(), Column("scope", String, nullable=False), UniqueConstraint("scope", "id")],
             Shared(rows=ROWS, key=("scope", "id")),
             ["rows", "(id)", "each gateway generates"],
         ),
         (
-            [numbered(), Column("scope", String, nullable=False)],
+            [id_column(), Column("scope", String, nullable=False)],
             Shared(rows=ROWS, key=("scope", "id")),
             ["key", "unique constraint"],
         ),
         (
-            [numbered(), Column("a", String, nullable=False), UniqueConstraint("a", deferrable=True)],
+            [id_column(), Column("a", String, nullable=False), UniqueConstraint("a", deferrable=True)],
             Shared(key=("a",)),
             ["key", "unique constraint"],
         ),
         (
-            [numbered(), Column("a", String, nullable=False), Index("i", "a", unique=True, postgresql_where="a > 'b'")],
+            [
+                id_column(),
+                Column("a", String, nullable=False),
+                Index("i", "a", unique=True, postgresql_where="a > 'b'"),
+            ],
             Shared(key=("a",)),
             ["key", "unique constraint"],
         ),
-        ([numbered()], Shared(rows="id > 5", bulk=True), ["rows", "bulk"]),
-        ([numbered()], Shared(rows="missing = 1"), ["rows", "'missing'"]),
-        ([numbered()], Shared(rows="id = f(1)"), ["rows", "function"]),
-        ([numbered()], Shared(rows="1 = 1"), ["rows", "no column"]),
-        ([numbered()], Shared(local=("id",)), ["local", "'id'", "in the table's key"]),
-        ([numbered()], Shared(local=("missing",)), ["local", "'missing'"]),
-        ([numbered()], Shared(key=("missing",)), ["key", "'missing'"]),
-        ([numbered()], Shared(local="id"), ["local", "tuple"]),  # type: ignore[arg-type]
-        ([numbered()], Shared(mirrored=("a", "b")), ["mirrored", "pairs"]),  # type: ignore[arg-type]
-        ([numbered()], "yes", ["'yes'"]),
-        ([numbered()], {"rows": ROWS}, ["not a valid declaration"]),
-        ([numbered(), Column("a", Integer, info={"cluster": "yes"})], "shared", ["t.a", "'yes'"]),
-        ([numbered(), Column("a", Integer, info={"cluster": "shared"})], "local", ["t.a", "local"]),
+        ([id_column()], Shared(rows="id > 5", bulk=True), ["rows", "bulk"]),
+        ([id_column()], Shared(rows="missing = 1"), ["rows", "'missing'"]),
+        ([id_column()], Shared(rows="id = f(1)"), ["rows", "function"]),
+        ([id_column()], Shared(rows="1 = 1"), ["rows", "no column"]),
+        ([id_column()], Shared(local=("id",)), ["local", "'id'", "in the table's key"]),
+        ([id_column()], Shared(local=("missing",)), ["local", "'missing'"]),
+        ([id_column()], Shared(key=("missing",)), ["key", "'missing'"]),
+        ([id_column()], Shared(local="id"), ["local", "tuple"]),  # type: ignore[arg-type]
+        ([id_column()], Shared(mirrored=("a", "b")), ["mirrored", "pairs"]),  # type: ignore[arg-type]
+        ([id_column()], "yes", ["'yes'"]),
+        ([id_column()], {"rows": ROWS}, ["not a valid declaration"]),
+        ([id_column(), Column("a", Integer, info={"cluster": "yes"})], "shared", ["t.a", "'yes'"]),
+        ([id_column(), Column("a", Integer, info={"cluster": "shared"})], "local", ["t.a", "local"]),
         (
-            [numbered(), Column("a", Integer, nullable=False)],
+            [id_column(), Column("a", Integer, nullable=False)],
             Shared(local=("a",)),
             ["a:", "no default in the database"],
         ),
-        ([numbered(), Column("a", Integer, server_default="1", unique=True)], Shared(local=("a",)), ["a:", "unique"]),
+        ([id_column(), Column("a", Integer, server_default="1", unique=True)], Shared(local=("a",)), ["a:", "unique"]),
         (
-            [numbered(), Column("a", Integer), Column("b", String(9))],
+            [id_column(), Column("a", Integer), Column("b", String(9))],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "INTEGER", "VARCHAR(9)"],
         ),
         (
-            [numbered(), Column("a", Integer), Column("b", Integer, nullable=False)],
+            [id_column(), Column("a", Integer), Column("b", Integer, nullable=False)],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "nullable"],
         ),
         (
-            [numbered(), Column("a", Text), Column("b", Text)],
+            [id_column(), Column("a", Text), Column("b", Text)],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "long values"],
         ),
         (
-            [numbered(), Column("a", JSON), Column("b", JSON)],
+            [id_column(), Column("a", JSON), Column("b", JSON)],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "long values"],
         ),
         (
-            [numbered(), Column("a", Integer, unique=True), Column("b", Integer)],
+            [id_column(), Column("a", Integer, unique=True), Column("b", Integer)],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "(a)", "swapped"],
         ),
         (
-            [numbered(), Column("a", Integer), Column("b", Integer, Computed("id"))],
+            [id_column(), Column("a", Integer), Column("b", Integer, Computed("id"))],
             Shared(mirrored=(("a", "b"),)),
             ["mirrored", "is computed"],
         ),
-        ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "a"),)), ["mirrored", "twice"]),
-        ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "id"),)), ["mirrored"]),
+        ([id_column(), Column("a", Integer)], Shared(mirrored=(("a", "a"),)), ["mirrored", "twice"]),
+        ([id_column(), Column("a", Integer)], Shared(mirrored=(("a", "id"),)), ["mirrored"]),
         (
-            [numbered(), Column("two\nlines", Integer), Column("a", Integer)],
+            [id_column(), Column("two\nlines", Integer), Column("a", Integer)],
             Shared(local=("a",)),
             ["columns", "printable"],
         ),
     ],
 )
-def test_what_would_stop_the_replication_is_refused(columns: list[Any], declared: object, words: list[str]) -> None:
+def test_declarations_that_would_break_replication_are_refused(
+    columns: list[Any], declared: object, fragments: list[str]
+) -> None:
     message = refused(table_of(*columns, cluster=declared))
     assert "public.t" in message
-    for word in words:
+    for word in fragments:
         assert word in message
 
 
-def test_good_ones_are_not_refused() -> None:
-    assert read_one(scoped(), numbered(), cluster=Shared(rows=ROWS)).rows
-    found = read_one(
+def test_valid_declarations_are_accepted() -> None:
+    assert read_one(scope_column(), id_column(), cluster=Shared(rows=ROWS)).rows
+    table_scope = read_one(
         Column("id", Uuid, primary_key=True),
         Column("scope", String, nullable=False),
         UniqueConstraint("scope", "id"),
         cluster=Shared(rows=ROWS, key=("scope", "id")),
     )
-    assert found.key == ("scope", "id")
-    found = read_one(
-        numbered(),
+    assert table_scope.key == ("scope", "id")
+    table_scope = read_one(
+        id_column(),
         Column("a", String(45), unique=True),
         Column("b", String(45), unique=True),
         Column("c", Integer),
         cluster=Shared(mirrored=(("a", "b"),), local=("c",)),
     )
-    assert (found.columns, found.mirrored) == (("id", "a", "b"), (("a", "b"),))
+    assert (table_scope.columns, table_scope.mirrored) == (("id", "a", "b"), (("a", "b"),))
 
 
 def two_tables(child: object, parent: object, *more: Any, key: tuple[Any, ...] = ()) -> MetaData:
     metadata = MetaData()
-    Table("parent", metadata, *(key or (numbered(),)), info={"cluster": parent})
-    Table("child", metadata, numbered(), *more, info={"cluster": child})
+    Table("parent", metadata, *(key or (id_column(),)), info={"cluster": parent})
+    Table("child", metadata, id_column(), *more, info={"cluster": child})
     return metadata
 
 
@@ -298,7 +304,7 @@ def reference() -> Column[Any]:
     return Column("parent_id", ForeignKey("parent.id"))
 
 
-def test_a_shared_row_does_not_refer_to_a_local_table() -> None:
+def test_reference_from_a_shared_table_to_a_local_one_is_refused() -> None:
     message = refused(two_tables("shared", "local", reference()))
     assert "public.child" in message
     assert "parent_id" in message
@@ -314,20 +320,20 @@ def test_a_shared_row_does_not_refer_to_a_local_table() -> None:
         ("shared", "bulk", "reference_to_bulk"),
     ],
 )
-def test_references_that_may_surprise(child: str, parent: str, key: str) -> None:
+def test_risky_foreign_keys_get_a_warning(child: str, parent: str, key: str) -> None:
     (warning,) = read(two_tables(child, parent, reference())).warnings
     assert (warning.key, warning.blocking, warning.field) == (key, False, "public.child.parent_id")
 
 
-def test_a_reference_to_a_table_of_some_shared_rows() -> None:
+def test_reference_to_a_row_filtered_table_is_checked() -> None:
     def both(child: object) -> MetaData:
         metadata = MetaData()
-        Table("parent", metadata, scoped(), numbered(), info={"cluster": Shared(rows=ROWS)})
+        Table("parent", metadata, scope_column(), id_column(), info={"cluster": Shared(rows=ROWS)})
         Table(
             "child",
             metadata,
-            scoped(),
-            numbered(),
+            scope_column(),
+            id_column(),
             Column("parent", Integer),
             ForeignKeyConstraint(["scope", "parent"], ["parent.scope", "parent.id"]),
             info={"cluster": child},
@@ -341,7 +347,9 @@ def test_a_reference_to_a_table_of_some_shared_rows() -> None:
 
 
 def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> None:
-    metadata = table_of(scoped(), numbered(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS))
+    metadata = table_of(
+        scope_column(), id_column(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS)
+    )
     (warning,) = read(metadata).warnings
     assert warning.key == "unique_rows"
     assert "address" in warning.text
@@ -360,7 +368,7 @@ def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> Non
         ("a='x'AND b>=1", ("a", "b")),
     ],
 )
-def test_conditions(condition: str, columns: tuple[str, ...]) -> None:
+def test_valid_row_filters_are_accepted(condition: str, columns: tuple[str, ...]) -> None:
     assert condition_columns(condition) == columns
 
 
@@ -392,13 +400,13 @@ def test_conditions(condition: str, columns: tuple[str, ...]) -> None:
         "a = 1\x00",
     ],
 )
-def test_conditions_that_could_do_more_than_compare(condition: str) -> None:
+def test_row_filters_beyond_comparisons_are_refused(condition: str) -> None:
     with pytest.raises(ValueError):
         condition_columns(condition)
 
 
 @given(st.text("ab()'\"; -*/\\$,=<>nNoOtTrR1.", max_size=30))
-def test_a_condition_never_leaves_its_parentheses(condition: str) -> None:
+def test_row_filter_cannot_escape_its_parentheses(condition: str) -> None:
     try:
         condition_columns(condition)
     except ValueError:
@@ -451,16 +459,16 @@ def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
         Column('Zimmer-"Nr."', Integer, key="room"),
     )
     Table("guest_tag", metadata, Column("guest", Integer))
-    found = read(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
-    assert [(one.name, one.columns) for one in found.scope.shared()] == [
+    declared = read(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
+    assert [(table_scope.name, table_scope.columns) for table_scope in declared.scope.shared()] == [
         ("public.Order Details v1.2", ("Stay No",)),
         ("public.guest_tag", ()),
     ]
-    assert [(one.key, one.blocking) for one in found.warnings] == [("no_primary_key", False)]
-    assert Scope.from_json(found.scope.to_json()) == found.scope
+    assert [(table_scope.key, table_scope.blocking) for table_scope in declared.warnings] == [("no_primary_key", False)]
+    assert Scope.from_json(declared.scope.to_json()) == declared.scope
 
 
-def test_travels_unchanged() -> None:
+def test_scope_survives_a_json_round_trip() -> None:
     assert Scope.from_json(FULL.to_json()) == FULL
     assert Scope.from_json(FULL.to_json().encode()) == FULL
     assert [item.table for item in FULL.shared()] == ["voucher", "iface", "accounting"]
@@ -543,7 +551,7 @@ def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
         json.dumps({"tables": [{"schema": "public", "table": f"t{n}", "kind": "local"} for n in range(2001)]}),
     ],
 )
-def test_what_is_no_scope_is_refused(text: str | bytes) -> None:
+def test_malformed_scope_json_is_refused(text: str | bytes) -> None:
     with pytest.raises(ConfigError):
         Scope.from_json(text)
 
@@ -562,14 +570,14 @@ FIELDS = ("schema", "table", "kind", "rows", "columns", "mirrored", "key", "sequ
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(FIELDS), JSON_VALUES), max_size=3))
-def test_nothing_hostile_gets_through(tables: list[dict[str, Any]]) -> None:
+def test_arbitrary_scope_input_is_refused_or_harmless(tables: list[dict[str, Any]]) -> None:
     base = {"schema": "public", "table": "t", "kind": "shared"}
     try:
-        found = Scope.from_json(json.dumps({"tables": [{**base, **table} for table in tables]}))
+        parsed = Scope.from_json(json.dumps({"tables": [{**base, **table} for table in tables]}))
     except ConfigError:
         return
-    assert Scope.from_json(found.to_json()) == found
-    for table in found.tables:
+    assert Scope.from_json(parsed.to_json()) == parsed
+    for table in parsed.tables:
         for name in (table.schema, table.table, *table.key, *table.columns, *sum(table.mirrored, ())):
             assert name.replace("$", "_").isidentifier()
             assert len(name.encode()) <= 63
@@ -579,14 +587,14 @@ def test_nothing_hostile_gets_through(tables: list[dict[str, Any]]) -> None:
 # ---- mirrored ----
 
 
-def test_a_row_as_the_other_gateway_stores_it() -> None:
+def test_mirrored_columns_are_swapped_for_the_peer() -> None:
     iface = FULL.tables[1]
     row = {"scope": "shared", "id": 7, "own": "10.0.0.1", "peer": "10.0.0.2"}
     assert iface.as_peer_sees(row) == {"scope": "shared", "id": 7, "own": "10.0.0.2", "peer": "10.0.0.1"}
     assert iface.as_peer_sees(iface.as_peer_sees(row)) == row
 
 
-def test_the_trigger_swaps_and_is_for_the_apply_worker_only() -> None:
+def test_mirror_trigger_fires_only_for_the_apply_worker() -> None:
     statements = mirror_trigger_sql(FULL)
     text = "\n".join(statements)
     assert 'SELECT NEW."peer", NEW."own" INTO NEW."own", NEW."peer"' in text

@@ -8,7 +8,7 @@ from flask_hsmx_cluster.replication.sequences import SAFETY_MARGIN, Numbering
 
 @settings(derandomize=True, deadline=None)
 @given(st.integers(2, 10**7), st.sampled_from([1, -1, 7, -7]), st.booleans(), st.booleans(), st.data())
-def test_it_goes_on_behind_the_last_number_and_wastes_little(size, step, visible, leap, data) -> None:
+def test_sequence_continues_after_the_last_number_with_a_small_gap(size, step, visible, leap, data) -> None:
     numbering = Numbering(step, step, *sorted((step, size * step)), visible=visible)
     drawn = data.draw(st.integers(1, size))
     target = numbering.target(None, drawn * step, [step], leap)
@@ -30,5 +30,5 @@ def test_a_small_sequence_is_restarted_with_the_other_gateways_unless_own_rows_u
 
 def test_a_cycling_sequence_goes_on_from_the_newest_position() -> None:
     numbering = Numbering(1, 1, 1, 100, cycles=True)
-    assert [numbering.target(90, 100, told) for told in ([95, 3], [99], [98])] == [5, 1, 100]
+    assert [numbering.target(90, 100, positions) for positions in ([95, 3], [99], [98])] == [5, 1, 100]
     assert Numbering(1, 1, 1, 100, cycles=True, all_shared=False).target(9, None, [3]) is None

@@ -9,7 +9,7 @@ RELEASED = {"synchronous": False, "waited": False, "observed_at": 7.0}
 AUDITED = {"problem": "", "observed_at": 5.0}
 
 
-def test_commits_are_proven_to_wait_only_by_one_that_did_as_requested() -> None:
+def test_synchronous_commits_are_proven_only_by_a_test_commit_that_waited() -> None:
     proof = commits_wait(WAITED)
     assert (proof.holds, proof.observed_at) == (True, 7.0)
     assert commits_wait({}).observed_at is None
@@ -17,7 +17,7 @@ def test_commits_are_proven_to_wait_only_by_one_that_did_as_requested() -> None:
         assert not commits_wait(commit).holds
 
 
-def test_the_server_is_proven_by_an_audit_and_a_commit_and_is_as_old_as_the_older() -> None:
+def test_server_proof_needs_audit_and_commit_and_has_the_older_time() -> None:
     proof = server_is_fit(AUDITED, RELEASED)
     assert (proof.holds, proof.observed_at) == (True, 5.0)
     assert server_is_fit({}, RELEASED).observed_at is None
@@ -25,6 +25,6 @@ def test_the_server_is_proven_by_an_audit_and_a_commit_and_is_as_old_as_the_olde
     assert not server_is_fit(AUDITED, RELEASED | {"waited": True}).holds
 
 
-def test_a_problem_of_the_audit_is_the_reason() -> None:
+def test_audit_problem_becomes_the_text_of_the_failed_proof() -> None:
     proof = server_is_fit(AUDITED | {"problem": "fsync is off."}, RELEASED)
     assert (proof.holds, proof.text) == (False, "fsync is off.")

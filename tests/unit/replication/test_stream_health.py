@@ -72,7 +72,7 @@ def test_the_passive_gateway_proves_what_it_needs_after_a_failover(changes: dict
 
 
 @pytest.mark.parametrize(("peer_role", "alarms"), [("passive", ["data_behind"]), ("unknown", [])])
-def test_a_stream_that_stays_behind_is_an_alarm_while_the_peer_is_there(peer_role: str, alarms: list[str]) -> None:
+def test_lagging_stream_raises_an_alarm_while_the_peer_is_connected(peer_role: str, alarms: list[str]) -> None:
     health = StreamHealth()
     raised = []
     for now, bulk_at in ((100, 0), (99 + LAG_ALARM_DELAY_S, 0), (100 + LAG_ALARM_DELAY_S, 0), (200, 199)):

@@ -47,7 +47,7 @@ def stream(pid: int | None = None, enabled: bool = True, errors: int = 0, name: 
     return Stream(name, enabled, pid, "0/0", "0/0", errors)
 
 
-def test_a_subscription_that_nobody_tries_is_noticed() -> None:
+def test_launcher_is_restarted_if_it_starts_no_worker() -> None:
     server = Server()
     server.run(LAUNCHER_TIMEOUT_S, [stream()])
     assert not server.ended_at
@@ -55,27 +55,27 @@ def test_a_subscription_that_nobody_tries_is_noticed() -> None:
     assert server.ended_at == [LAUNCHER_TIMEOUT_S + 1]
 
 
-def test_one_of_two_is_enough() -> None:
+def test_one_missing_worker_of_two_restarts_the_launcher() -> None:
     server = Server()
     server.run(LAUNCHER_TIMEOUT_S + 1, [stream(7), stream(name="hsmx_cluster_bulk")])
     assert len(server.ended_at) == 1
 
 
-def test_where_starts_outlive_the_launcher_it_is_left_alone() -> None:
+def test_launcher_is_not_restarted_on_versions_with_shared_start_times() -> None:
     server = Server()
     server.info.server_version = SHARED_START_TIMES_VERSION
     server.run(60, [stream()])
     assert not server.ended_at
 
 
-def test_it_is_given_time_to_come_back() -> None:
+def test_restarted_launcher_gets_time_to_start() -> None:
     server = Server()
     server.run(30, [stream()])
     first, second, *_ = server.ended_at
     assert second - first >= LAUNCHER_RESTART_DELAY_S + LAUNCHER_TIMEOUT_S
 
 
-def test_whoever_is_tried_is_left_alone() -> None:
+def test_launcher_is_not_restarted_while_workers_are_being_started() -> None:
     server = Server()
     server.run(60, [stream(7)])
     server.run(60, *([stream(pid)] for pid in (None, None, None, 7) * 15))
@@ -85,7 +85,7 @@ def test_whoever_is_tried_is_left_alone() -> None:
     assert not server.ended_at
 
 
-def test_nothing_helps_while_the_other_server_is_down() -> None:
+def test_launcher_is_not_restarted_while_the_peers_server_is_down() -> None:
     server = Server()
     server.peer_answers = False
     server.run(60, [stream()])

@@ -7,12 +7,12 @@ def stream(position: int, errors: int) -> list[Stream]:
     return [Stream("main", True, None, f"0/{position}", "0/0", errors, errors)]
 
 
-def test_errors_of_a_stream_that_moves_on_do_not_count() -> None:
+def test_errors_of_an_advancing_stream_are_no_stall() -> None:
     stalls = ApplyStalls()
     assert not any(stalls.observe(stream(second, 5 * second), second) for second in range(9))
 
 
-def test_attempts_at_one_position_become_rarer() -> None:
+def test_resync_attempts_at_one_position_back_off() -> None:
     stalls = ApplyStalls()
     attempts = [
         second for second in range(500) if stalls.observe(stream(1, 5 * second), second) and stalls.claim_due(second)

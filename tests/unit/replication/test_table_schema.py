@@ -21,11 +21,11 @@ def layout(*columns: ColumnLayout, key: tuple[str, ...] = ("id",), constraints: 
     return Layout(TABLE, columns, key, constraints)
 
 
-def found(active: Layout, passive: Layout) -> list[tuple[str, bool]]:
+def finding_keys(active: Layout, passive: Layout) -> list[tuple[str, bool]]:
     """Return key and severity of what keeps gw-b from following gw-a."""
     findings = compare_layouts({TABLE: active}, {TABLE: passive}, "gw-a", "gw-b")
-    assert all(one.text and one.remedy and "gw-" in one.text for one in findings)
-    return [(one.key, one.blocking) for one in findings]
+    assert all(finding.text and finding.remedy and "gw-" in finding.text for finding in findings)
+    return [(finding.key, finding.blocking) for finding in findings]
 
 
 def only(findings: list[Finding]) -> Finding:
@@ -34,7 +34,7 @@ def only(findings: list[Finding]) -> Finding:
 
 
 def test_equal_tables_do_not_differ() -> None:
-    assert found(layout(ID, CODE), layout(CODE, ID)) == []
+    assert finding_keys(layout(ID, CODE), layout(CODE, ID)) == []
 
 
 def test_a_missing_table_names_the_gateway_that_is_migrated_first() -> None:
@@ -45,7 +45,7 @@ def test_a_missing_table_names_the_gateway_that_is_migrated_first() -> None:
     assert compare_layouts({}, {TABLE: layout(ID)}, "gw-a", "gw-b") == [], "more is no harm"
 
 
-def test_a_missing_column() -> None:
+def test_missing_column_is_reported() -> None:
     finding = only(compare_layouts({TABLE: layout(ID, CODE)}, {TABLE: layout(ID)}, "gw-a", "gw-b"))
     assert finding.key == "schema_column_missing"
     assert "no column code on gw-b" in finding.text
@@ -64,17 +64,21 @@ def test_a_missing_column() -> None:
         (ColumnLayout("note", "text", travels=False, required=True), [("schema_column_required", True)]),
     ],
 )
-def test_more_columns_on_the_passive(more: ColumnLayout, expected: list[tuple[str, bool]]) -> None:
-    assert found(layout(ID), layout(ID, more)) == expected
+def test_extra_columns_on_the_passive_gateway_are_reported(
+    more: ColumnLayout, expected: list[tuple[str, bool]]
+) -> None:
+    assert finding_keys(layout(ID), layout(ID, more)) == expected
 
 
-def test_a_column_that_is_kept_by_each_gateway_does_not_count_there() -> None:
-    assert found(layout(ID, ColumnLayout("note", "text", travels=False)), layout(ID)) == []
+def test_local_columns_are_not_compared() -> None:
+    assert finding_keys(layout(ID, ColumnLayout("note", "text", travels=False)), layout(ID)) == []
 
 
-def test_types() -> None:
-    assert found(layout(ID, CODE), layout(ID, ColumnLayout("code", "text"))) == [("schema_column_differs", False)]
-    assert found(layout(ID, ColumnLayout("code", "text")), layout(ID, CODE)) == [("schema_column_differs", True)]
+def test_differing_column_types_are_reported() -> None:
+    assert finding_keys(layout(ID, CODE), layout(ID, ColumnLayout("code", "text"))) == [
+        ("schema_column_differs", False)
+    ]
+    assert finding_keys(layout(ID, ColumnLayout("code", "text")), layout(ID, CODE)) == [("schema_column_differs", True)]
 
 
 @pytest.mark.parametrize(
@@ -96,35 +100,35 @@ def test_types() -> None:
         ("integer", "text", False),
     ],
 )
-def test_which_types_take_every_value_of_another(narrow: str, wide: str, fits: bool) -> None:
+def test_wider_types_accept_narrower_ones(narrow: str, wide: str, fits: bool) -> None:
     assert fits_into(narrow, wide) is fits
 
 
-def test_computed_on_one_gateway_only() -> None:
+def test_column_computed_on_only_one_gateway_is_reported() -> None:
     computed = ColumnLayout("code", "character varying(20)", travels=False, filled=True, generated=True)
-    assert found(layout(ID, CODE), layout(ID, computed)) == [("schema_column_differs", True)]
-    assert found(layout(ID, computed), layout(ID, computed)) == []
+    assert finding_keys(layout(ID, CODE), layout(ID, computed)) == [("schema_column_differs", True)]
+    assert finding_keys(layout(ID, computed), layout(ID, computed)) == []
 
 
-def test_required_on_the_passive_only() -> None:
+def test_column_required_only_on_the_passive_gateway_is_reported() -> None:
     required = ColumnLayout("code", "character varying(20)", required=True)
-    assert found(layout(ID, CODE), layout(ID, required)) == [("schema_column_required", False)]
-    assert found(layout(ID, required), layout(ID, CODE)) == []
+    assert finding_keys(layout(ID, CODE), layout(ID, required)) == [("schema_column_required", False)]
+    assert finding_keys(layout(ID, required), layout(ID, CODE)) == []
 
 
-def test_keys() -> None:
-    assert found(layout(ID, CODE), layout(ID, CODE, key=("code",))) == [("schema_key_differs", True)]
-    assert found(layout(ID, CODE), layout(ID, CODE, key=())) == [("schema_key_differs", True)]
-    assert found(layout(ID, CODE, key=()), layout(ID, CODE)) == []
+def test_differing_keys_are_reported() -> None:
+    assert finding_keys(layout(ID, CODE), layout(ID, CODE, key=("code",))) == [("schema_key_differs", True)]
+    assert finding_keys(layout(ID, CODE), layout(ID, CODE, key=())) == [("schema_key_differs", True)]
+    assert finding_keys(layout(ID, CODE, key=()), layout(ID, CODE)) == []
 
 
-def test_constraints_of_the_passive_only() -> None:
+def test_constraints_only_on_the_passive_gateway_are_reported() -> None:
     unique = ("UNIQUE btree (code)",)
-    assert found(layout(ID, CODE), layout(ID, CODE, constraints=unique)) == [("schema_constraint_more", False)]
-    assert found(layout(ID, CODE, constraints=unique), layout(ID, CODE)) == []
+    assert finding_keys(layout(ID, CODE), layout(ID, CODE, constraints=unique)) == [("schema_constraint_more", False)]
+    assert finding_keys(layout(ID, CODE, constraints=unique), layout(ID, CODE)) == []
 
 
-def test_the_digest_is_of_what_must_agree() -> None:
+def test_digest_covers_only_what_must_match() -> None:
     plain = layout(ID, CODE)
     assert (
         plain.digest()
@@ -135,7 +139,7 @@ def test_the_digest_is_of_what_must_agree() -> None:
     assert plain.digest() != layout(ID, CODE, key=("code",)).digest()
 
 
-def test_a_layout_travels_unchanged() -> None:
+def test_layout_survives_a_json_round_trip() -> None:
     table = layout(ID, CODE, constraints=("CHECK ((id > 0))",))
     assert Layout.from_dict(json.loads(json.dumps(table.to_dict()))) == table
 
@@ -152,7 +156,7 @@ _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.text
         ),
     )
 )
-def test_hostile_layouts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
+def test_malformed_layouts_are_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
         table = Layout.from_dict({**layout(ID, CODE).to_dict(), **changes})
     except ValueError:

@@ -47,7 +47,7 @@ def test_a_comparison_names_the_database_that_failed(monkeypatch, role, breaks_l
     assert f"PostgreSQL on the {role} gateway" in state["remedy"]
 
 
-def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeypatch):
+def test_request_restarts_a_scheduled_comparison_without_pauses(monkeypatch):
     runs = []
     step = verify.VerifyProgress("voucher", 0, 1, 1, 2, 1, 2)
 

@@ -10,23 +10,23 @@ from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
 from flask_hsmx_cluster.replication.verify_task import result_as_json
 
 
-def test_what_differs_in_many_tables_fits_into_a_message() -> None:
+def test_result_with_many_differing_tables_fits_into_a_message() -> None:
     keys = tuple((f"{number:04}" + "\U0001f600" * 500, "é" * 500) for number in range(1000))
     tables = tuple(TableResult(f"public.t{n}", 1000, ("a", "b"), keys, False, 0) for n in range(300))
-    told = result_as_json(VerifyResult(tables, 1.0))
-    assert len(json.dumps(told)) < MAX_MESSAGE / 2
-    assert told["tables"][0]["differing"][0][0].startswith("0000")
-    assert len(told["tables"][0]["differing"]) > 5
+    result = result_as_json(VerifyResult(tables, 1.0))
+    assert len(json.dumps(result)) < MAX_MESSAGE / 2
+    assert result["tables"][0]["differing"][0][0].startswith("0000")
+    assert len(result["tables"][0]["differing"]) > 5
     looks = [
         {"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
-        for each in ({}, {"ended_at": "2030", "result": told})
+        for each in ({}, {"ended_at": "2030", "result": result})
     ]
-    (found,) = events_between(looks[0], looks[1], "gw-b")
-    assert len(found.evidence) == 21
-    assert found.evidence[-1] == "More tables: 280"
-    assert found.evidence[-2] == "public.t19: rows that differ: 1,000"
-    assert sum(map(len, found.evidence)) < 10_000
-    assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])
+    (event,) = events_between(looks[0], looks[1], "gw-b")
+    assert len(event.evidence) == 21
+    assert event.evidence[-1] == "More tables: 280"
+    assert event.evidence[-2] == "public.t19: rows that differ: 1,000"
+    assert sum(map(len, event.evidence)) < 10_000
+    assert all(table["differing_rows"] == 1000 and not table["equal"] for table in result["tables"])
 
 
 def test_rows_that_could_not_be_compared_are_neither_equal_nor_different() -> None:
