@@ -156,16 +156,18 @@ def follower_with_sequences(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iter
         "DROP SEQUENCE batch_id_seq CASCADE",
     ],
 )
-def test_dropped_sequence_does_not_block_a_promotion(numbered: tuple[Side, Replicator], migration: str) -> None:
+def test_dropped_sequence_does_not_block_a_promotion(
+    follower_with_sequences: tuple[Side, Replicator], migration: str
+) -> None:
     """Shared data stayed read-only on the only gateway that was left."""
-    gateway, replicator = numbered
+    gateway, replicator = follower_with_sequences
     gateway.connection.execute(migration.encode())
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
-def test_sequences_are_maintained_after_migrations(numbered: tuple[Side, Replicator]) -> None:
-    gateway, replicator = numbered
+def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[Side, Replicator]) -> None:
+    gateway, replicator = follower_with_sequences
     gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
     replicator.maintain_passive()
     assert gateway.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)

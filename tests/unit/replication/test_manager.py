@@ -213,7 +213,7 @@ def test_handover_waits_until_the_peer_keeps_up(
 
 
 @pytest.mark.parametrize(
-    ("confirmed", "took_s", "words"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
+    ("confirmed", "took_s", "message"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
 )
 def test_handover_to_a_slow_peer_is_refused_before_writes_are_blocked(
     replication: ReplicationManager,

@@ -175,7 +175,7 @@ def scope_column() -> Column[Any]:
 
 
 @pytest.mark.parametrize(
-    ("columns", "declared", "words"),
+    ("columns", "declared", "fragments"),
     [
         ([id_column(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
         (

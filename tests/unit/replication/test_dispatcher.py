@@ -1,0 +1,59 @@
+"""How the replicator answers the agent's messages, without a database."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import psycopg
+import pytest
+
+from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.worker import MAX_REQUEST_AGE_S, ReplicatorDispatcher
+
+
+@pytest.fixture
+def replicator(monkeypatch: pytest.MonkeyPatch) -> Replicator:
+    replicator = Replicator()
+    monkeypatch.setattr(replicator, "promote", lambda request: {"term": request.term, "lsn": "0/1"})
+    monkeypatch.setattr(replicator, "demote", lambda: None)
+    return replicator
+
+
+def send(dispatcher: ReplicatorDispatcher, verb: str, age_s: float = 0.0, **arguments: object) -> Any:
+    return dispatcher.answer({"id": 7, "verb": verb, "at": boot_time_s() - age_s, "arguments": arguments})
+
+
+def test_answer_repeats_the_term_of_the_request(replicator: Replicator) -> None:
+    answer = send(ReplicatorDispatcher(replicator), "promote", term=3, until_s=10)
+    assert answer == {"id": 7, "verb": "promote", "term": 3, "ok": True, "result": {"term": 3, "lsn": "0/1"}}
+
+
+def test_expired_promotion_is_refused_with_its_term(replicator: Replicator) -> None:
+    dispatcher = ReplicatorDispatcher(replicator)
+    answer = send(dispatcher, "promote", MAX_REQUEST_AGE_S + 1, term=3, until_s=10)
+    assert not answer["ok"]
+    assert answer["term"] == 3
+    assert not dispatcher.active.is_set()
+
+
+def test_demotion_never_expires_and_ends_the_follower_reports(replicator: Replicator) -> None:
+    dispatcher = ReplicatorDispatcher(replicator)
+    send(dispatcher, "promote", term=3, until_s=10)
+    assert dispatcher.active.is_set()
+    assert send(dispatcher, "demote", MAX_REQUEST_AGE_S + 1)["result"] == {}
+    assert not dispatcher.active.is_set()
+
+
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [(psycopg.DataError("out of range"), "The database operation failed"), (KeyError("x"), "an internal error")],
+)
+def test_exception_becomes_an_error_for_people(
+    replicator: Replicator, monkeypatch: pytest.MonkeyPatch, error: Exception, text: str
+) -> None:
+    def fail() -> None:
+        raise error
+
+    monkeypatch.setattr(replicator, "demote", fail)
+    assert text in str(send(ReplicatorDispatcher(replicator), "demote")["error"])
