@@ -8,7 +8,7 @@ from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
 from ..core.health.ports import PortJson
-from ..core.health.text import active_gateway, describe_unprobed
+from ..core.health.text import active_gateway
 from ..core.node.api import GetStatus, ListPorts
 from ..core.rpc.request import ControlRequest, Reply, unchecked_reply
 from ..core.web.masks import apply_masks, has_mask
@@ -75,16 +75,14 @@ def page(template: str, /, **context: Any) -> str:
     context.setdefault("actions", _action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
     context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
-    context |= {
-        "hsmx_navigation": build_menu(context["status"]),
-        "ticking": live.ticking,
-    }
+    context["hsmx_navigation"] = build_menu(context["status"])
+    context["ticking"] = live.ticking
     return render_page(template, **context)
 
 
 def _confirm_lost_handover() -> list[tuple[str, str]]:
     """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
-    if not (former := request.args.get("moved_from")):
+    if not (formerly_active := request.args.get("moved_from")):
         return []
     try:
         serving = active_gateway(send(GetStatus()))
@@ -92,45 +90,18 @@ def _confirm_lost_handover() -> list[tuple[str, str]]:
         return []
     if serving is None:
         return []
-    if serving["id"] != former:
+    if serving["id"] != formerly_active:
         return [("ok", _("%(name)s is active now.", name=serving["name"]))]
-    return [
-        (
-            "warn",
-            _(
-                "%(name)s is still active: no failover has happened. Try again from this gateway's own "
-                "address to see why.",
-                name=serving["name"],
-            ),
-        )
-    ]
+    message = _(
+        "%(name)s is still active: no failover has happened. Try again from this gateway's own address to see why.",
+        name=serving["name"],
+    )
+    return [("warn", message)]
 
 
 def show_message(text: str, severity: Severity = "ok") -> None:
     """Show a translated text on the next page. Only ``ok`` gets a green tick."""
     flash(text, FLASH if severity == "ok" else f"{FLASH}-{severity}")
-
-
-def say_saved(answer: dict[str, Any], paired: bool) -> None:
-    """Flash the result of saving settings.
-
-    :param paired: this gateway has a peer.
-    """
-    if not paired:
-        show_message(_("Saved as revision %(n)s.", n=answer["revision"]))
-    elif answer["delivered"]:
-        show_message(_("Saved as revision %(n)s and in force on both gateways.", n=answer["revision"]))
-    else:
-        show_message(
-            _(
-                "Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
-                "automatically when it is back.",
-                n=answer["revision"],
-            ),
-            "warn",
-        )
-    if answer["unprobed"]:
-        show_message(describe_unprobed(answer["unprobed"]), "warn")
 
 
 def ports() -> list[PortJson]:

@@ -7,13 +7,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from ..secret_columns import is_secret
-from .api import Change, Values
+from .api import Change
+from .filter import Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
     from ..catalog import SharedTable
 
 #: Characters of a label.
-LONGEST = 80
+MAX_LABEL_LENGTH = 80
 #: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
 _NAMES = (
     "code",
@@ -35,7 +36,7 @@ _NAMES = (
 _TEXT = re.compile(r"text|character.*|.*citext|inet|cidr|macaddr8?")
 
 
-def choose(
+def choose_label(
     declared: Sequence[str], table: SharedTable | None, key: Values | None, versions: Iterable[Values | None]
 ) -> str:
     """Return a row's label: the values of the first candidate columns that have any, or else its key.
@@ -47,20 +48,20 @@ def choose(
     values = dict(key or {})
     for version in versions:
         values |= version or {}
-    labels = (_listed(values, columns) for columns in (declared, *(_candidates(table) if table else ())))
-    return next(filter(None, labels), _listed(key or {}, key or ()))
+    labels = (_join_values(values, columns) for columns in (declared, *(_candidate_columns(table) if table else ())))
+    return next(filter(None, labels), _join_values(key or {}, key or ()))
 
 
-def name_of(change: Change) -> str:
-    return row_name(change["table_name"], change.get("label", ""), change["key"])
+def format_change_name(change: Change) -> str:
+    return format_row_name(change["table_name"], change.get("label", ""), change["key"])
 
 
-def row_name(table_name: str, label: str, key: Values | None) -> str:
+def format_row_name(table_name: str, label: str, key: Values | None) -> str:
     """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
-    return f"{table_name} {label or _listed(key or {}, key or ())}".rstrip()
+    return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
-def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
+def _candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
     """Yield name-like columns, then the unique keys that contain text, the primary key first."""
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]
@@ -77,6 +78,6 @@ def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
     yield from unique
 
 
-def _listed(values: Values, columns: Iterable[str]) -> str:
+def _join_values(values: Values, columns: Iterable[str]) -> str:
     text = ", ".join(value for name in columns if (value := values.get(name)) and not is_secret(name))
-    return text if len(text) <= LONGEST else f"{text[: LONGEST - 1]}…"
+    return text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 1]}…"
