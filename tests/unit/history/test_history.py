@@ -14,8 +14,8 @@ import pytest
 from flask_hsmx_cluster import user
 from flask_hsmx_cluster.core.rpc.client import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.history import archive, timeline
-from flask_hsmx_cluster.history.archive import Archive, Head, Sample
+from flask_hsmx_cluster.history import archive, recorder, timeline
+from flask_hsmx_cluster.history.archive import Archive, EventHeader, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.sentence import Sentence
 
@@ -95,16 +95,16 @@ def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> 
 
 def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
     revision_state = [
-        Head(10.0, "b", 1, "active", "info"),
-        Head(10.001, "b", 2, "announced", "info"),
-        Head(10.004, "a", 1, "passive", "info"),
+        EventHeader(10.0, "b", 1, "active", "info"),
+        EventHeader(10.001, "b", 2, "announced", "info"),
+        EventHeader(10.004, "a", 1, "passive", "info"),
     ]
     assert [head.kind for head in timeline.in_order(revision_state)] == ["passive", "active", "announced"]
 
 
 def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(world, monkeypatch)
-    del world.a.agent.rpc._handlers["history"]
+    del world.a.agent.rpc.handlers._declarations["history"]
     pair.run(2)
     assert "A runs an older version" in pair.ask("B", "history")["problem"]
     pair.power_off_a()
@@ -135,7 +135,7 @@ def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
     before = file_of(pair, "A").path.read_bytes()
     for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
-        pair.world.b.agent.rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
+        pair.world.b.agent.get(recorder.Recorder).get_history_page = lambda _request, reply=reply: reply
         assert "cannot be read" in pair.job("A", "copy history")
     assert file_of(pair, "A").path.read_bytes() == before
 
@@ -278,8 +278,8 @@ def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.Mon
 
 
 def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(archive.KEPT, "sample", 5)
-    monkeypatch.setitem(archive.KEPT, "event", 2)
+    monkeypatch.setitem(archive.MAX_ROWS, "sample", 5)
+    monkeypatch.setitem(archive.MAX_ROWS, "event", 2)
     file = Archive(tmp_path / "history.sqlite")
     for count, node in enumerate("abacad"):
         ids = range(count * 10, count * 10 + 10)

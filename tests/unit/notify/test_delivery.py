@@ -130,30 +130,30 @@ class Mailbox:
     def _talk(self, one: socketserver.StreamRequestHandler) -> None:
         files = [one.rfile, one.wfile]
 
-        def say(text: str) -> None:
+        def translate(text: str) -> None:
             files[1].write(f"{text}\r\n".encode())  # type: ignore[attr-defined]
 
         secure: ssl.SSLSocket | None = None
-        say("220 mail")
+        translate("220 mail")
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
             if line in self.answers:
-                say(self.answers[line])
+                translate(self.answers[line])
             elif verb in self.answers:
-                say(self.answers[verb])
+                translate(self.answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
-                say("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
+                translate("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
             elif verb == "STARTTLS" and self.tls:
-                say("220 go on")
+                translate("220 go on")
                 secure = self.tls.wrap_socket(one.connection, server_side=True)
                 one.connection = one.request = secure
                 files[:] = [secure.makefile("rb"), secure.makefile("wb", 0)]
             elif verb == "AUTH":
-                say("235 ok" if self.password else "535 who are you")
+                translate("235 ok" if self.password else "535 who are you")
             elif verb == "DATA":
-                say("354 go on")
+                translate("354 go on")
                 content = b""
                 while (part := files[0].readline()) != b".\r\n":
                     content += part
@@ -161,12 +161,12 @@ class Mailbox:
                 if (last := self.answers.get(".", "250 queued as 7")) == "hang up":
                     return
                 if last:
-                    say(last)
+                    translate(last)
             elif verb == "QUIT":
-                say("221 bye")
+                translate("221 bye")
                 return
             else:
-                say("250 ok")
+                translate("250 ok")
 
 
 @contextmanager
@@ -322,8 +322,8 @@ def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -
     assert len(box.mails) == 1
     assert "e-mail for here@x.org." in answer
     assert "450 greylisted" in answer
-    assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
-    assert sending.later == ("grey@x.org",)
+    assert sending.warning == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
+    assert sending.deferred_recipients == ("grey@x.org",)
 
 
 @pytest.mark.parametrize("last", ["", "hang up"])
@@ -381,12 +381,12 @@ def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
 
 def test_no_text_of_an_alarm_becomes_a_header() -> None:
     with pytest.raises(ValueError, match="Header"):
-        mail.written(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
+        mail.build_mail(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
 
 
 def test_no_id_of_another_gateway_keeps_a_mail_from_being_written() -> None:
     odd = replace(MESSAGE, news=(replace(MESSAGE.news[0], id="é> <x\u2028"),))
-    assert mail.written(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
+    assert mail.build_mail(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
 
 
 # Webhooks
@@ -526,7 +526,7 @@ def test_this_machines_own_log_gets_what_the_c_library_would_send(
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
     assert second.decode().startswith(f"<30>Jan  2 05:04:05 {process}OVER: ")
     odd = replace(DEAD, text="ä" * 5000, at="- b c")
-    assert len(syslog.written_locally(odd)) <= syslog.LONGEST
+    assert len(syslog.format_local(odd)) <= syslog.MAX_SIZE
 
 
 def test_over_tcp_octets_are_counted() -> None:
@@ -541,9 +541,9 @@ def test_over_tcp_octets_are_counted() -> None:
 
 def test_a_line_of_syslog_is_one_line_and_short() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
-    line = syslog.written(odd, odd.gateway)
+    line = syslog.format_rfc5424(odd, odd.gateway)
     told = line.decode()
-    assert len(line) <= syslog.LONGEST
+    assert len(line) <= syslog.MAX_SIZE
     assert b"\n" not in line
     assert told.count(" -_b_c g_te_way hsmx-cluster ") == 1
 

@@ -49,7 +49,7 @@ def test_only_shared_files_are_counted(tmp_path: Path, monkeypatch: pytest.Monke
         (tmp_path / name).touch()
     (tmp_path / "loop").symlink_to(tmp_path)
     trees = Tree("portal", str(tmp_path), ("*.tmp",)), Tree("missing", f"{tmp_path}-missing")
-    config: Any = SimpleNamespace(files="declared", stated_files=Files(trees))
+    config: Any = SimpleNamespace(files=Files(trees).to_json())
     assert files_preflight.count_files(config) == 2
     monkeypatch.setattr(files_preflight, "MAX_COUNTED_FILES", 1)
     assert files_preflight.count_files(config) == 1
@@ -71,11 +71,13 @@ def test_a_preview_changes_nothing_and_leaves_the_code_valid(
     assert [(preview[key]["name"], preview[key]["rows"]) for key in ("own", "peer")] == [("B", 70), ("A", 2)]
     assert [finding["key"] for finding in preview["findings"]] == ["joiner_has_more"]
 
-    monkeypatch.setattr(Creator, "_inventory", lambda *_arguments: {"files": -1})
+    monkeypatch.setattr(world.a.agent.get(Creator), "get_inventory", lambda *_arguments: {"files": -1})
     with pytest.raises(PairingFailed, match="answer is invalid"):
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
 
-    monkeypatch.setattr(Creator, "_inventory", Mock(side_effect=RequestRefused("An older version's words.")))
+    monkeypatch.setattr(
+        world.a.agent.get(Creator), "get_inventory", Mock(side_effect=RequestRefused("An older version's words."))
+    )
     databases["B"].shared_bytes = 200 * MB
     preview = world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
     assert (preview["peer"]["rows"], preview["peer"]["database_bytes"]) == (None, 100 * MB)
