@@ -64,7 +64,7 @@ def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str,
 
 @pytest.mark.parametrize("version", releases())
 def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version: str) -> None:
-    expected = {"released", "node-store"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
+    expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
     assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
     assert version != __version__
 

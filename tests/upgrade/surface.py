@@ -294,7 +294,7 @@ def _webhook() -> Lines:
     target = Target("noc", "webhook", "https://noc.example/", password="secret")
     content = webhook.content(message)
     yield from _flat("webhook", {**content, "news": content["news"][0]})
-    yield from _flat("webhook header", webhook.headers(target, b"{}", 1900000000))
+    yield from _flat("webhook header", webhook.build_headers(target, b"{}", 1900000000))
 
 
 # -- what two versions tell each other ------------------------------------------------------------------------
