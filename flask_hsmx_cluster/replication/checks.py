@@ -197,7 +197,9 @@ def _clear_table(connection: Connection, table: SharedTable) -> None:
         owner = owners.of(table.oid)
         if not owner.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))):
             return
-        archived_copies.keep(connection, [(table.schema, table.name)], archived_copies.now(connection))
+        archived_copies.archive_tables(
+            connection, [(table.schema, table.name)], archived_copies.make_timestamp(connection)
+        )
         owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 

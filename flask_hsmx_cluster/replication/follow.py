@@ -124,7 +124,7 @@ def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
         return
     with own.transaction():
         archived_copies.rotate(own)  # an archive from a former cluster may exist
-        archived_copies.keep(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
+        archived_copies.archive_tables(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
         own.execute(_COPYING)
 
 

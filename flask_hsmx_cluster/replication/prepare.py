@@ -480,7 +480,9 @@ def unprepare(connection: Connection) -> Removal:
         removed += _remove_files(connection, [files.key, files.certificate])
     removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])  # a rerun needs the last one
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
-    return Removal(tuple(removed), tuple(archive["name"] for archive in archived_copies.sets(connection)), restart)
+    return Removal(
+        tuple(removed), tuple(archive["name"] for archive in archived_copies.list_archives(connection)), restart
+    )
 
 
 def _drop_role(connection: Connection, role: str) -> bool:

@@ -45,7 +45,7 @@ from .migration.config import MIGRATED
 from .names import SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
 from .promotion import ZERO_LSN, Fork
-from .quarantine.store import Changes, Kept, Slot, Source, Values, forget_bases, keep, peek
+from .quarantine.store import Changes, Kept, Slot, Source, Values, build_peek_query, forget_bases, quarantine_writes
 from .row_resync import Replacement
 from .row_sql import Key
 from .scope import Scope
@@ -327,7 +327,7 @@ class _Rejoin:
     def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:
         self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
-        kept: Kept = keep(self._own, self._source, slots)
+        kept: Kept = quarantine_writes(self._own, self._source, slots)
         self._kept += kept.rows
 
     def _subscribe(self) -> None:
@@ -494,7 +494,9 @@ class _Rejoin:
             return 0
         names = {(table.schema, table.name) for table in tables if table.schema != SCHEMA} - unsure
         if branch not in self._remade:
-            query = sql.SQL(_CREATED).format(peek(branch.peer_slot, position, branch.publications), branch.start_lsn)
+            query = sql.SQL(_CREATED).format(
+                build_peek_query(branch.peer_slot, position, branch.publications), branch.start_lsn
+            )
             with self._read_slot(branch, query) as messages:
                 return replacement.keep_deletions(batch, self._source, names, _created_keys(Changes(tables), messages))
         if branch.subscription == SUBSCRIPTION:
@@ -510,7 +512,7 @@ class _Rejoin:
             return
         by_name = {(table.schema, table.name): table for table in tables}
         changes = Changes(tables)
-        query = sql.SQL(_TOUCHED).format(peek(branch.peer_slot, position, branch.publications))
+        query = sql.SQL(_TOUCHED).format(build_peek_query(branch.peer_slot, position, branch.publications))
         with self._read_slot(branch, query) as messages:
             for message in Decoder(changes.columns).decode_all(messages):
                 for name, key in changes.touched(message):

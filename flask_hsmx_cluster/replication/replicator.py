@@ -44,7 +44,7 @@ from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import bring_up_to_date, move_certificate
 from .quarantine import archived_copies
 from .quarantine import store as quarantine_store
-from .quarantine.applying import Applying
+from .quarantine.applying import ReapplyRunner
 from .quarantine.view import QuarantineView
 from .requirements import check_listening
 from .scope import Scope, mirror_trigger_sql
@@ -104,7 +104,9 @@ class Replicator:
         self.checking = CheckTask(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
         self.quarantine = QuarantineView(self.connection, lambda: self.setup)
-        self.applying = Applying(self._open, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine"))
+        self.applying = ReapplyRunner(
+            self._open, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine")
+        )
 
     # -- set-up -----------------------------------------------------------------------------------------------
 
@@ -238,9 +240,11 @@ class Replicator:
         write_fence.disarm(connection)
         follow.rebuild_indexes(connection, self._open)
         with connection.transaction():
-            if quarantine_store.waiting(connection):
+            if quarantine_store.count_waiting(connection):
                 owner_rights.install(connection)  # the schema may still be an older version's
-                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))
+                archived_copies.archive_tables(
+                    connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
+                )
             subscriptions.unpublish(connection)
             schema.remove(connection)
         self._close_promoter()
@@ -551,8 +555,8 @@ class Replicator:
             "follows": self._follows_all_streams(connection, streams) and not self._stalled,
             "following": following,
             "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),
-            "quarantined": quarantine_store.waiting(connection),
-            "kept_last": quarantine_store.newest(connection),
+            "quarantined": quarantine_store.count_waiting(connection),
+            "kept_last": quarantine_store.read_newest_id(connection),
             "verify": self.comparison.state(),
             "checks": {**checked, "findings": [*checked["findings"], *urgent]},
         }

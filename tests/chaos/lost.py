@@ -37,9 +37,9 @@ def lost(active: PostgresServer, servers: Iterable[PostgresServer], names: Colle
 def _kept(server: PostgresServer) -> set[str]:
     with server.connect() as connection:
         copies = [
-            (copy.table, table(archive.name, copy.copy))
-            for archive in archived_copies.sets(connection)
-            for copy in archive.listed
+            (copy["table"], table(archive["name"], copy["copy"]))
+            for archive in archived_copies.list_archives(connection)
+            for copy in archive["listed"]
         ]
         if installed(connection):
             copies.append(("hsmx_cluster.quarantine", table("hsmx_cluster", "quarantine")))

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, stream
+from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, stream_rows
 from flask_hsmx_cluster.replication.rejoin import RejoinResult, rejoin
 from flask_hsmx_cluster.replication.scope import Scope, TableScope, mirror_trigger_sql
 from flask_hsmx_cluster.replication.sequences import Sequences
@@ -77,7 +77,7 @@ class Gateway:
         self.connection = connect(self.server.dsn)
 
     def quarantine(self) -> tuple[QuarantinedRow, ...]:
-        return tuple(stream(self.connection, Filter(state="", after=0, limit=500), longest=10_000_000))
+        return tuple(stream_rows(self.connection, Filter(state="", after=0, limit=500), max_length=10_000_000))
 
 
 class TwoGateways:

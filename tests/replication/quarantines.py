@@ -10,7 +10,7 @@ from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import Connection, connect
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.quarantine import worker_api
-from flask_hsmx_cluster.replication.quarantine.applying import Applying
+from flask_hsmx_cluster.replication.quarantine.applying import ReapplyRunner
 from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
@@ -35,7 +35,7 @@ class Quarantine:
         peer = PeerDatabase(two.a.id, (), 0, "", "", "", "", "")
         setup = ReplicatorConfig(two.b.server.dsn, two.b.id, peer, two.scope)
         self.own = QuarantineView(lambda: holder.connection, lambda: replace(setup, scope=two.scope))
-        self.active = Applying(lambda: connect(setup.dsn), lambda: replace(setup, scope=two.scope), self._as_peer)
+        self.active = ReapplyRunner(lambda: connect(setup.dsn), lambda: replace(setup, scope=two.scope), self._as_peer)
         self._handlers = WorkerDispatcher(self.own, self.active)
         self.ended: list[dict[str, Any]] = []
         #: The transactions that bulk jobs have applied, in that order.

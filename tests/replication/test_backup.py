@@ -30,7 +30,7 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
         for name in TABLES:
             gateway.execute(f"ALTER TABLE {name} OWNER TO {OWNER}")
         write_fence.arm(gateway.connection, SCOPE)
-        archived_copies.keep(gateway.connection, [("public", "voucher")])
+        archived_copies.archive_tables(gateway.connection, [("public", "voucher")])
     write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()

@@ -51,8 +51,8 @@ def test_two_archives_within_one_second_stay_separate(pair: Pair) -> None:
         for _ in range(3):
             with connection.transaction():
                 archived_copies.rotate(connection)
-                archived_copies.keep(connection, [("pg_catalog", "pg_am")])
-        assert [archive.current for archive in archived_copies.sets(connection)] == [True, False, False]
+                archived_copies.archive_tables(connection, [("pg_catalog", "pg_am")])
+        assert [archive["current"] for archive in archived_copies.list_archives(connection)] == [True, False, False]
 
 
 def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
@@ -64,8 +64,8 @@ def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
         connection.execute(f"CREATE SCHEMA {space}".encode())
         for name in names:
             connection.execute(f"CREATE TABLE {space}.{name} AS SELECT '{name}' AS name".encode())
-            archived_copies.keep(connection, [(space, name)])
-            archived_copies.keep(connection, [(space, name)], archived_copies.now(connection))
+            archived_copies.archive_tables(connection, [(space, name)])
+            archived_copies.archive_tables(connection, [(space, name)], archived_copies.make_timestamp(connection))
         kept = connection.execute(
             "SELECT format('%%I.%%I', n.nspname, relname), obj_description(c.oid) FROM pg_class c "
             "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s",

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication import follow, initial_copy, subscriptions
 from flask_hsmx_cluster.replication.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.quarantine.store import Slot, Source, keep
+from flask_hsmx_cluster.replication.quarantine.store import Slot, Source, quarantine_writes
 
 from .conftest import DATABASE, Pair
 from .gateways import TwoGateways
@@ -83,7 +83,7 @@ def test_initial_copy_matches_the_peer_and_keeps_local_data(gateways: TwoGateway
     assert progress.done_bytes > 0.9 * progress.total_bytes
     # Nothing of the copy counts as written here.
     slot = Slot(subscriptions.slot_of("hsmx_cluster", gateways.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
-    assert keep(gateways.b.connection, Source(gateways.b.id, 1), [slot]).rows == 0
+    assert quarantine_writes(gateways.b.connection, Source(gateways.b.id, 1), [slot]).rows == 0
 
 
 def test_host_timeouts_do_not_abort_the_copy(gateways: TwoGateways) -> None:

@@ -74,7 +74,7 @@ def test_transactions_after_the_fork_are_quarantined_once(two: TwoGateways) -> N
     source = Source(two.a.id, fork.term)
     # The slot begins before the fork: nothing confirmed is kept through a crash.
     for expected in (1, 0, 0):
-        kept = quarantine_store.keep(two.a.connection, source, slots(two, fork))
+        kept = quarantine_store.quarantine_writes(two.a.connection, source, slots(two, fork))
         assert (kept.rows, kept.transactions) == (expected, expected)
     (row,) = two.a.quarantine()
     assert (row.key, row.new_row, row.old_row) == (
@@ -119,12 +119,12 @@ def test_default_label_comes_from_name_like_or_unique_columns(
 
 def test_fork_inside_a_transaction_is_refused(two: TwoGateways) -> None:
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+    quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
     within = fetch_one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
     with pytest.raises(MalformedMessage, match="inside a transaction"):
-        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
+        quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
     assert two.a.quarantine() == ()
 
 
@@ -139,7 +139,7 @@ def test_large_transaction_and_large_rows_are_quarantined_completely(
         "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
         "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004",
     )
-    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+    kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     assert (kept.transactions, kept.rows) == (3, 1006)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
     assert fetch_one(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
@@ -164,13 +164,15 @@ def test_second_slot_is_read_without_waiting_for_unflushed_wal(
     monkeypatch.setattr(quarantine_store._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")
     bulk = Slot(slot_of(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
-    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
+    kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
     assert kept.rows == 1
 
 
 def test_missing_slot_is_reported(two: TwoGateways) -> None:
     with pytest.raises(DatabaseFailure, match="does not exist"):
-        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")])
+        quarantine_store.quarantine_writes(
+            two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")]
+        )
 
 
 # Showing
@@ -434,6 +436,6 @@ def test_the_other_gateway_may_read_the_quarantine_and_not_change_it(two: TwoGat
     access.grant_shared(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
-        assert [row.id for row in quarantine_store.stream(peer, Filter(), 10)] == [kept.id]
+        assert [row.id for row in quarantine_store.stream_rows(peer, Filter(), 10)] == [kept.id]
         with pytest.raises(DatabaseFailure, match="permission denied"):
             mark_rows(peer, [kept.id], "kept", "discarded")

@@ -123,7 +123,7 @@ def test_archive_is_listed_with_its_size_and_deleted_as_a_whole(two: TwoGateways
     assert quarantine.own.list_archives()["sets"] == []
     with own.transaction():
         for name in ("voucher", "guest"):
-            archived_copies.keep(own, [("public", name)])
+            archived_copies.archive_tables(own, [("public", name)])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
     archives = quarantine.own.list_archives()
     first, former = archives["sets"]

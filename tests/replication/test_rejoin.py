@@ -180,7 +180,7 @@ def test_divergence_is_kept_and_replaced(gateways: TwoGateways) -> None:
     ]
     assert gateways.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
     # Nothing of it counts as written here.
-    kept = quarantine_store.keep(
+    kept = quarantine_store.quarantine_writes(
         gateways.a.connection,
         quarantine_store.Source(gateways.a.id, fork.term),
         [quarantine_store.Slot(slot_of(SUBSCRIPTION, gateways.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)],

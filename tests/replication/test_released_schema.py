@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster.replication import schema
 from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import stream
+from flask_hsmx_cluster.replication.quarantine.store import stream_rows
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from ..upgrade.installation import releases, take_out
@@ -80,11 +80,11 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         gateway = Side(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
-        (row,) = stream(connection, Filter(state="", after=0, limit=10), longest=1000)
+        (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
-        assert [(copied.table, copied.copy) for copied in archived_copies.sets(connection)[0].listed] == [
-            ("public.voucher",) * 2
-        ]
+        assert [
+            (copied["table"], copied["copy"]) for copied in archived_copies.list_archives(connection)[0]["listed"]
+        ] == [("public.voucher",) * 2]
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO voucher VALUES (2)")
         gateway.promote(4)

@@ -341,15 +341,15 @@ def test_leaving_archives_the_quarantine(pair: Pair) -> None:
             (NODE_IDS[0], number),
         )
         left.forget(gateway.server.dsn, NODE_IDS[0])
-    (kept,) = archived_copies.sets(gateway.connection)
+    (kept,) = archived_copies.list_archives(gateway.connection)
     rows = [
-        gateway.connection.execute(f'SELECT new_row FROM {kept.name}."{copied.copy}"').fetchall()
-        for copied in kept.listed
+        gateway.connection.execute(f'SELECT new_row FROM {kept.name}."{copied["copy"]}"').fetchall()
+        for copied in kept["listed"]
     ]
-    assert {copied.table for copied in kept.listed} == {"hsmx_cluster.quarantine"}
+    assert {copied["table"] for copied in kept["listed"]} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
     schema.install(gateway.connection, NODE_IDS[0], "")
     left.forget(gateway.server.dsn, NODE_IDS[0])
-    assert len(archived_copies.sets(gateway.connection)[0].listed) == 2, "an empty one is not kept"
+    assert len(archived_copies.list_archives(gateway.connection)[0]["listed"]) == 2, "an empty one is not kept"
     gateway.close()
     left.close()

@@ -27,7 +27,7 @@ from ..connections import Connection, fetch_one, table
 from ..names import PUBLICATIONS, SUBSCRIPTION
 from ..peer_api import PeerForkPoint
 from ..quarantine import archived_copies
-from ..quarantine.store import Slot, Source, keep
+from ..quarantine.store import Slot, Source, quarantine_writes
 from ..verify_task import SESSION_NAME as VERIFY_SESSION
 from ..worker_api import Confirmation, ConfirmWrites
 from . import state, worker_api
@@ -169,7 +169,7 @@ class Migrator:
             unreplicated = [name for name in subscriptions.never_shared(own, peer) if _has_rows(own, name)]
         if unreplicated:
             with own.transaction():
-                archived_copies.keep(own, unreplicated, archived_copies.now(own))
+                archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
         only_followed = subscriptions.only_followed(own)
         subscriptions.pause(own)
         if only_followed or state.is_unwritten(own):
@@ -185,7 +185,7 @@ class Migrator:
             for name in subscriptions.subscriptions(setup.scope)
         ]
         usable = [slot for slot in slots if not subscriptions.lost(own, slot.name)]
-        keep(own, Source(setup.node_id, fork["term"]), usable)
+        quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
         return usable == slots
 
     @handles(worker_api.RenewMigration)

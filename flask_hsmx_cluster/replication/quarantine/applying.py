@@ -29,7 +29,7 @@ class _Job(NamedTuple):
     seen: str = ""
 
 
-class Applying:
+class ReapplyRunner:
     """Serves one request at a time. ``on_peer`` means that the changes are in the peer's quarantine.
 
     Without ``wait_s`` a request waits for its result, as the agents of versions before 0.3 expect.

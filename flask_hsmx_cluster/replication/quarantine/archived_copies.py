@@ -45,7 +45,7 @@ FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' O
 """
 
 
-def keep(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
+def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
     """Make copies of tables. The comment of each has the table's whole name.
 
     :param stamp: sets them apart from other copies of the same tables.
@@ -79,11 +79,11 @@ def rotate(connection: Connection) -> None:
     """Rename the current archive, so that the next copy starts a new one."""
     if fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
-        former = sql.Identifier(f"{ASIDE}_{now(connection)}")
+        former = sql.Identifier(f"{ASIDE}_{make_timestamp(connection)}")
         connection.execute(rename.format(sql.Identifier(ASIDE), former))
 
 
-def sets(connection: Connection) -> list[Archive]:
+def list_archives(connection: Connection) -> list[Archive]:
     """Return the archives, newest first."""
     archives = connection.execute(_ARCHIVES.encode(), (f"^{_ARCHIVE_NAME.pattern}$", ASIDE)).fetchmany(MAX_ARCHIVES)
     return [
@@ -105,12 +105,12 @@ def _list_largest_tables(connection: Connection, name: str) -> list[ArchivedTabl
     return [ArchivedTable(table=original, copy=copy, rows=rows, bytes=size) for original, copy, rows, size in tables]
 
 
-def drop(connection: Connection, name: str) -> Archive:
+def drop_archive(connection: Connection, name: str) -> Archive:
     """Delete an archive and return its description. Dependent objects, such as views, prevent this.
 
     :raises RequestRefused: there is no such archive, or it is being written.
     """
-    known = {archive["name"]: archive for archive in sets(connection)} if _ARCHIVE_NAME.fullmatch(name) else {}
+    known = {archive["name"]: archive for archive in list_archives(connection)} if _ARCHIVE_NAME.fullmatch(name) else {}
     if name not in known:
         raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
@@ -125,7 +125,7 @@ def drop(connection: Connection, name: str) -> Archive:
     return known[name]
 
 
-def now(connection: Connection) -> str:
+def make_timestamp(connection: Connection) -> str:
     """Return the transaction's time for names, to the microsecond: no two are the same."""
     return str(fetch_one(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
 

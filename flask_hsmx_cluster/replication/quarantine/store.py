@@ -125,7 +125,7 @@ class Slot:
 
 @dataclass(frozen=True)
 class Kept:
-    """The result of :func:`keep`.
+    """The result of :func:`quarantine_writes`.
 
     :param batch: None if there was nothing to keep.
     """
@@ -172,7 +172,7 @@ def upgrade(own: Connection) -> None:
 # Reading a slot ----------------------------------------------------------------------------------------------------
 
 
-def peek(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
+def build_peek_query(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
     """Return the query that reads a slot's messages up to a position without consuming them."""
     return sql.SQL(
         "SELECT data FROM pg_logical_slot_peek_binary_changes({}, {}, NULL, 'proto_version', '1', "
@@ -238,7 +238,7 @@ class Changes:
 # Keeping -----------------------------------------------------------------------------------------------------------
 
 
-def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
+def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
     """Quarantine the unreplicated writes, add their keys to ``dirty_key``, and commit.
 
     :param own: connection to this gateway's database, in autocommit mode.
@@ -258,7 +258,7 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
             cursor.itersize = FETCH_MESSAGES
-            cursor.execute(peek(slot.name, upto, slot.publications))
+            cursor.execute(build_peek_query(slot.name, upto, slot.publications))
             writer = _Writer(own, batch, source, Changes(shared_tables(own, slot.publications).values()), known)
             stream = (data for (data,) in cursor)
             writer.write_stream(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
@@ -391,7 +391,7 @@ def _values_by_column(relation: Relation, row: Row) -> Values:
 # Showing -----------------------------------------------------------------------------------------------------------
 
 
-def stream(own: Connection, only: Filter, max_length: int) -> Generator[QuarantinedRow, None, None]:
+def stream_rows(own: Connection, only: Filter, max_length: int) -> Generator[QuarantinedRow, None, None]:
     """Yield rows in the order in which the changes were made, few at a time.
 
     :param max_length: characters of each value.
@@ -433,13 +433,13 @@ def count_rows(own: Connection, only: Filter) -> int:
     return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
 
 
-def waiting(own: Connection) -> int:
+def count_waiting(own: Connection) -> int:
     """Return how many rows await an operator's decision."""
     query = f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE state = 'kept' AND schema_name <> '{SCHEMA}'"
     return int(fetch_one(own, query))  # matches the partial index
 
 
-def newest(own: Connection) -> int:
+def read_newest_id(own: Connection) -> int:
     """Return the id of the row that was kept last; 0 if there is none."""
     return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 

@@ -80,13 +80,13 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
         rows=changes,
         total=store.count_rows(own, only),
         affected=transactions.count_changes(own, only),
-        waiting=store.waiting(own),
+        waiting=store.count_waiting(own),
         tables=[{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))],
         batches=[
             {"batch": batch, "kept_at": kept_at.isoformat(), "rows": count}
             for batch, kept_at, count in own.execute(_BATCHES, (only.state, only.state))
         ],
-        newest=store.newest(own),
+        newest=store.read_newest_id(own),
     )
 
 
@@ -95,7 +95,7 @@ def _read_entries(
 ) -> Generator[tuple[QuarantinedRow, store.Group | None], None, None]:
     """Yield the changes of a list, each with its group if the list is grouped."""
     if not only.grouped:
-        with closing(store.stream(own, only, max_length)) as rows:
+        with closing(store.stream_rows(own, only, max_length)) as rows:
             yield from ((row, None) for row in rows)
         return
     for group in store.list_groups(own, only):
@@ -260,9 +260,9 @@ class QuarantineView:
         with failures(Sentence("The archived data cannot be listed")):
             connection = self._connection()
             database = str(fetch_one(connection, "SELECT current_database()::text"))
-            return {"sets": archived_copies.sets(connection), "database": database}
+            return {"sets": archived_copies.list_archives(connection), "database": database}
 
     @handles(worker_api.WorkerDeleteArchive)
     def delete_archive(self, request: worker_api.WorkerDeleteArchive) -> Archive:
         with failures(Sentence("The archived data cannot be deleted")):
-            return archived_copies.drop(self._connection(), request.name)
+            return archived_copies.drop_archive(self._connection(), request.name)

@@ -1,1 +1,0 @@
-from .comparison import ComparisonManager as DataAdmin  # noqa: F401
