@@ -343,7 +343,7 @@ def test_leaving_archives_the_quarantine(pair: Pair) -> None:
         left.forget(gateway.server.dsn, NODE_IDS[0])
     (kept,) = archived_copies.list_archives(gateway.connection)
     rows = [
-        gateway.connection.execute(f'SELECT new_row FROM {kept.name}."{copied["copy"]}"').fetchall()
+        gateway.connection.execute(f'SELECT new_row FROM {kept["name"]}."{copied["copy"]}"').fetchall()
         for copied in kept["listed"]
     ]
     assert {copied["table"] for copied in kept["listed"]} == {"hsmx_cluster.quarantine"}
