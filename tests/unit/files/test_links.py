@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from flask_hsmx_cluster.files import manager
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.status import Seen
